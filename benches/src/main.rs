@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 41] = [
+const MEASURES: [(&str, Measure); 42] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
@@ -62,6 +62,7 @@ const MEASURES: [(&str, Measure); 41] = [
     ("cassandra", measure::connectors::cassandra::run),
     ("invoke", measure::invoke::run),
     ("gateway", measure::gateway::run),
+    ("actors", measure::actors::run),
     ("hosts", measure::invoke::between_runtimes),
     ("bodies", measure::bodies::run),
     ("delivery", measure::delivery::run),

@@ -8,6 +8,7 @@ use tonic_prost_build::FileDescriptorSet;
 
 const FILES: &[&str] = &[
     "dapr/proto/common/v1/common.proto",
+    "dapr/proto/runtime/v1/actors.proto",
     "dapr/proto/runtime/v1/appcallback.proto",
     "dapr/proto/runtime/v1/binding.proto",
     "dapr/proto/runtime/v1/configuration.proto",

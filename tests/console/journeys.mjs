@@ -204,6 +204,17 @@ const journeys = {
     await page.locator("code").getByText(ACCOUNT).waitFor();
     await inspect("stream");
   },
+  async "an actor is found, with its state and its reminder"() {
+    await open("Actors");
+    await inspect("actors");
+    await follow("Cart");
+    await see("1 active");
+    await inspect("actor type");
+    await follow("ada 7");
+    await page.locator("code").getByText(ACCOUNT).waitFor();
+    await see("pay");
+    await inspect("actor");
+  },
   async "the shares of shards and the peers of a site are shown"() {
     await open("Data");
     await page.getByLabel("As seen by the app").selectOption("shipping");

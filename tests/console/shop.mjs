@@ -85,6 +85,8 @@ export async function plantTrouble(shop) {
     ["v1.0-alpha1/flags/express", `{"enabled":true,"description":"${MARKUP}","variants":{"on":${ACCOUNT},"off":0}}`],
     ["v1.0/state/orders-db", `[{"key":"a/b c","value":${order}}]`],
     ["v1.0-alpha1/streams/pubsub/accounts/a%2F7", `{"events":[{"type":"opened","data":${order}}]}`],
+    ["v1.0/actors/Cart/ada%207/method/note", order],
+    ["v1.0/actors/Cart/ada%207/reminders/pay", '{"dueTime":"24h"}'],
     ["v1.0-alpha1/lock/locks", JSON.stringify({ resourceId: "report/1", lockOwner: MARKUP, expiryInSeconds: 900 })],
     ["v1.0-alpha1/groups/locks/indexers/join", `{"member":"first","slots":4}`],
     ...["10", "20"].map((value) => ["v1.0-alpha1/configuration/settings", `{"changes":[{"key":"limit","value":"${value}"}]}`]),

@@ -48,7 +48,19 @@ class App(BaseHTTPRequestHandler):
         self.wfile.write(content)
 
     def do_GET(self):
-        self.send_error(404)
+        if self.path != "/dapr/config":
+            return self.send_error(404)
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps({"entities": ["Cart"] if os.environ["APP_ID"] == "orders" else []}).encode())
+
+    def do_PUT(self):
+        actor = self.path.split("/method/")[0]
+        note = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        self.post(f"{actor[1:]}/state", [{"operation": "upsert", "request": {"key": "note", "value": note}}])
+        self.send_response(200)
+        self.send_header("content-length", "0")
+        self.end_headers()
 
     def log_message(self, *_):
         pass

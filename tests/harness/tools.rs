@@ -153,6 +153,14 @@ pub fn dapr_workflow() -> Result<PathBuf> {
     installed(".tools/dapr-workflow/workflow")
 }
 
+/// An actor, on the same client.
+///
+/// # Errors
+/// When it is not installed.
+pub fn dapr_actor() -> Result<PathBuf> {
+    installed(".tools/dapr-actor/actor")
+}
+
 /// Handlers that record their starts, on the same client.
 ///
 /// # Errors

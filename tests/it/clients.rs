@@ -246,3 +246,26 @@ fn languages_call_each_other() -> Result<()> {
     several.assert_no_panic();
     Ok(())
 }
+
+#[test]
+fn python_actors() -> Result<()> {
+    let (python, app) = (tools::python()?, tools::root().join("tests/apps/python/actor_app.py"));
+    let checks = [
+        "actor.one_at_a_time",
+        "actor.reentrant",
+        "actor.scheduled",
+        "actor.failing",
+        "actor.idle",
+    ];
+    run("python-actors", "http", &[python.as_os_str(), app.as_os_str()], &checks)
+}
+
+#[test]
+fn go_actors() -> Result<()> {
+    run(
+        "go-actors",
+        "http",
+        &[tools::dapr_actor()?.as_os_str()],
+        &["actor.state", "actor.reminder", "actor.timer"],
+    )
+}

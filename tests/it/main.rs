@@ -1,5 +1,6 @@
 //! The end-to-end tests, in one binary for fast linking. Each file's head describes its subject.
 
+mod actors;
 mod backup;
 mod bad_input;
 mod bindings;

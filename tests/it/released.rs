@@ -1,6 +1,7 @@
 //! What the first release has stored is opened whole: a data folder and a backup of it, made by its binary.
 //! `tests/released/stored/README.md` says what is in them and how they were made.
 
+mod actors;
 mod gateway;
 mod sagas;
 mod spread;

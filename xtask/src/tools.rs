@@ -44,6 +44,7 @@ pub(crate) fn install() -> Result<()> {
     go_program("dapr-state", "tests/apps/go", "state", GO_UNOPTIMISED)?;
     go_program("usual-client", "tests/apps/go", "usual", GO_UNOPTIMISED)?;
     go_program("dapr-workflow", "tests/apps/go/client", "workflow", GO_UNOPTIMISED)?;
+    go_program("dapr-actor", "tests/apps/go/client", "actor", GO_UNOPTIMISED)?;
     go_program("dapr-once", "tests/apps/go/client", "once", GO_UNOPTIMISED)?;
     let kafka =
         [["org.apache.kafka", "kafka_2.13", "4.1.1"], ["org.slf4j", "slf4j-simple", "1.7.36"]];

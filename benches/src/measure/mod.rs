@@ -1,5 +1,6 @@
 //! One file per question.
 
+pub(crate) mod actors;
 pub(crate) mod backlog;
 pub(crate) mod bodies;
 pub(crate) mod builds;

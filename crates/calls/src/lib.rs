@@ -61,7 +61,7 @@ pub use caller_limits::{CallerBulkhead, CallerLimits, CallerRateLimit, LimitKey}
 pub use directory::{
     AppChannel, AppProtocol, AppTarget, Base, CallbackTest, Cells, ChannelSettings, Directory,
     HttpEndpoint, Instances, Lookup, LookupSettings, PeerInstance, Registration, RequestFilter,
-    ResponseHook, Target, UnknownProtocol, split_invocation,
+    ResponseHook, RuntimeService, Target, UnknownProtocol, split_invocation,
 };
 pub use error::{CallError, Phase};
 pub use external::{External, ServiceLocation};
@@ -92,3 +92,7 @@ pub use service_url::ServiceUrl;
 
 /// The header that says why a request with an idempotency key was not handled.
 pub const IDEMPOTENCY: &str = "outrigger-idempotency";
+
+/// The extension of a request that is not repeated on a new connection, although its method is idempotent.
+#[derive(Clone, Copy, Debug)]
+pub struct SentOnce;

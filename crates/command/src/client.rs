@@ -93,6 +93,8 @@ pub struct ApiResponse {
     pub status: StatusCode,
     /// Its `ETag` header.
     pub etag: Option<String>,
+    /// All its headers.
+    pub headers: http::HeaderMap,
     /// Its body.
     pub body: Bytes,
 }
@@ -155,7 +157,7 @@ impl Client {
             let (head, body) = self.exchange(request).await?.into_parts();
             let etag = head.headers.get("etag").and_then(|etag| etag.to_str().ok());
             let (status, etag) = (head.status, etag.map(ToOwned::to_owned));
-            Ok::<_, BoxError>(ApiResponse { status, etag, body })
+            Ok::<_, BoxError>(ApiResponse { status, etag, headers: head.headers, body })
         };
         match within(&*self.world, self.deadline, exchange).await {
             Ok(response) => response.map_err(|error| match error.downcast::<Failure>() {

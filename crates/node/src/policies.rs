@@ -10,6 +10,7 @@ pub use explained::PolicyPart;
 
 use super::breaker_condition;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use outrigger_actors::api::ActorPolicy;
 use outrigger_calls::{
     CallFallback, CallOptions, CallPolicy, CallerBulkhead, CallerLimits, CallerRateLimit, FAILURES,
     FallbackSettings, FaultInjection, FaultSettings, GrpcFallback, HttpCache, HttpCacheSettings,
@@ -17,16 +18,16 @@ use outrigger_calls::{
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::{LimitName, SharedLimits};
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Mono, World};
 use outrigger_resilience::{
     BalanceSettings, BreakerSettings, OnLoss, Policy, Retry, ShareHolder, Step, cache::StoreBounds,
 };
 use outrigger_resources::{
-    AppTarget, BreakerPolicy, CachePolicy, ComponentBlock, Direction, FallbackPolicy, KeyBy,
-    LoadBalancerPolicy, Origin, PolicyKind, PolicyNames, PolicySettings, PolicyTarget,
+    AppTarget, BreakerPolicy, BreakerScope, CachePolicy, ComponentBlock, Direction, FallbackPolicy,
+    KeyBy, LoadBalancerPolicy, Origin, PolicyKind, PolicyNames, PolicySettings, PolicyTarget,
     RateLimitPolicy, Resiliency, default_policy_names,
 };
-use outrigger_server::CallPolicies;
+use outrigger_server::{CallPolicies, Components};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The name of the retry policy that overrides the built-in retries for unreachable apps.
@@ -131,6 +132,28 @@ impl<'a> Policies<'a> {
         // As in Dapr, an override cannot lower the number of retries below the default.
         let max_retries = policy.retry.max_retries.map(|most| most.max(3));
         Ok(calls.reconnecting(Retry { max_retries, ..policy.retry.clone() }))
+    }
+
+    /// Components that have nothing but the policies of calls to apps and actors.
+    pub(crate) fn components(&self, world: &dyn World) -> Result<Components, Failure> {
+        let calls = self.calls(world.random(), world.mono())?;
+        let mut built = Components { resiliencies: self.names(), calls, ..Components::default() };
+        let named = self
+            .resources
+            .iter()
+            .flat_map(|resource| &resource.targets.actors)
+            .map(|(name, target)| (name.clone(), Some(target)));
+        for (name, target) in [(String::new(), None)].into_iter().chain(named) {
+            let policy = self.effective(target.map(|it| &it.policies), PolicyTarget::Actor)?.policy;
+            let is_by_id = target.is_some_and(|it| it.circuit_breaker_scope != BreakerScope::Type);
+            let breakers =
+                target.map_or(BREAKERS_DEFAULT, |it| it.circuit_breaker_cache_size) as usize;
+            built.insert(
+                name,
+                Arc::new(ActorPolicy::new(policy, is_by_id, breakers, world.random())),
+            );
+        }
+        Ok(built)
     }
 
     /// The retry policy that overrides the built-in retries for unreachable apps, if one is defined.

@@ -122,7 +122,7 @@ codes! {
         "`publishingScopes` or `subscriptionScopes` is not of the form `app1=topic1,topic2;app2=topic3`, or names an app twice."
         "Give each app once, an equals sign, and its topics with commas between them; apps are separated by semicolons."
     ACTOR_STORES "OUTR-0132" "More than one actor state store"
-        "Several state stores say `actorStateStore: \"true\"`, but actors and workflows can live in one only."
+        "Several state stores say `actorStateStore: \"true\"`, but actors can live in one only."
         "Leave the entry on one of them."
     BAD_STATUS_LIST "OUTR-0133" "Status codes are malformed"
         "A list of status codes is not made of numbers and ranges, or leaves the range of its protocol."

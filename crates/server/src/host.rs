@@ -107,6 +107,8 @@ pub struct Settings {
     pub app: AppConnection,
     /// Whether the app is asked for its subscriptions when it starts.
     pub ask_for_subscriptions: bool,
+    /// Whether it is asked for its actor types.
+    pub ask_for_actors: bool,
     /// Whether idempotency keys are checked, whatever the configuration says.
     pub idempotency_keys: bool,
     /// Names of the features switched on, for `metadata`.
@@ -132,6 +134,7 @@ impl Default for Settings {
             log_requests: false,
             app: AppConnection::default(),
             ask_for_subscriptions: true,
+            ask_for_actors: true,
             idempotency_keys: false,
             features: Vec::new(),
         }

@@ -3,11 +3,10 @@
 use crate::{
     components::Components,
     errors::{Fault, catalogue},
-    http::route::{ALPHA1, Route, V1, unlisted},
+    http::route::{ALPHA1, Route, unlisted},
 };
 
 pub(crate) static ROUTES: &[Route] = &[
-    missing(V1, "actors/{type}/{id*}", "InvokeActor"),
     missing(ALPHA1, "subtlecrypto/{name+}", "SubtleCrypto"),
     missing(&["v1.0-alpha2", "v1.0-alpha1"], "conversation/{name+}", "Converse"),
 ];
@@ -30,9 +29,7 @@ pub(crate) fn fault(operation: &str, components: &Components) -> Fault {
             "there is no conversation component",
             "conversation.",
         ),
-        _ if operation.contains("Actor") => {
-            (&catalogue::ACTOR_RUNTIME_NOT_FOUND, "the actor runtime is not available", "actors.")
-        }
+
         _ => (&catalogue::UNIMPLEMENTED, "there is no such method", "workflow."),
     };
     let mut message = format!("{operation} cannot be served: {missing}");

@@ -6,6 +6,7 @@
 //! | file | what |
 //! |---|---|
 //! | `slots.rs` | [`Slots`]: gives each slot of a group to one task of one process, with the fence for its commits |
+//! | `standby.rs` | when a process that a rollout holds back takes part in a group |
 //! | `timers.rs` | [`Timers`]: waits for the rows of a table that is ordered by due time |
 //! | `scan.rs` | [`Scan`]: reads a range of a table, within a limit of rows and bytes |
 //! | `caller.rs` | [`Caller`]: calls the app under a policy, and tells an app that is away from one that fails |
@@ -31,6 +32,7 @@ pub mod once;
 pub mod planted;
 mod scan;
 mod slots;
+mod standby;
 mod streak;
 #[cfg(test)]
 mod tests;

@@ -67,6 +67,16 @@ pub enum Bug {
     CopyWithoutJump,
     /// A merge keeps the versions that one side has seen and lacks.
     MergeAsUnion,
+    /// The writes of an actor have no condition.
+    WriteActorsUnfenced,
+    /// A turn ends when its caller leaves.
+    TurnEndsWithCaller,
+    /// An actor that the app may still have is not deactivated before a turn under a new ownership.
+    KeepActorAcrossOwners,
+    /// A runtime that starts does not read which actors its app may have.
+    ForgetActivations,
+    /// The new owner of a slot does not wait for the turns that go on at the former.
+    IgnoreActorClaims,
 }
 
 #[cfg(feature = "planted")]

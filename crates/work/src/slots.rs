@@ -3,12 +3,12 @@
 use crate::{RETRY_DELAY, until_done};
 use futures_util::{StreamExt, future::maybe_done, stream::FuturesUnordered};
 use outrigger_coordination::{
-    Assignment, Fence, GroupError, Groups, Joining, Running, SessionError, Sessions,
+    Assignment, Fence, GroupError, GroupStatus, Groups, Joining, Running, SessionError, Sessions,
 };
 use outrigger_kernel::{Deadline, TaskHandle, within};
-use outrigger_keyspace::Space;
-use std::{collections::BTreeMap, fmt, pin::pin, time::Duration};
-use tokio::sync::oneshot;
+use outrigger_keyspace::{Space, StoreFault};
+use std::{collections::BTreeMap, fmt, pin::pin, sync::OnceLock, time::Duration};
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 /// How long an unresponsive process keeps its slots, by default. It keeps its claims twice as long.
@@ -22,10 +22,12 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The slots of one group, as one process sees them.
 pub struct Slots {
-    space: Space,
+    pub(crate) space: Space,
+    pub(crate) store: String,
     groups: Groups,
     sessions: Sessions,
-    joining: Joining,
+    pub(crate) joining: Joining,
+    pub(crate) standby: OnceLock<watch::Receiver<bool>>,
 }
 
 /// A slot that this process owns.
@@ -61,10 +63,19 @@ impl Slots {
         let joining = Joining::new(group, &member);
         Self {
             space: space.clone(),
+            store: store.to_owned(),
+            standby: OnceLock::new(),
             groups: Groups::new(space.clone(), store),
             sessions: Sessions::new(space.clone(), store),
             joining: Joining { slots: count, lifetime: LEASE, drain: DRAIN, ..joining },
         }
+    }
+
+    /// Sets the name of this process among the members, which no other may have.
+    #[must_use]
+    pub fn with_member(mut self, member: &str) -> Self {
+        member.clone_into(&mut self.joining.member);
+        self
     }
 
     /// Sets how long an unresponsive process keeps its slots. It keeps its claims twice as long.
@@ -219,8 +230,18 @@ impl Slots {
 
     /// Whether the group is known to have another member.
     pub async fn has_others(&self) -> bool {
-        let status = self.groups.status(&self.joining.group, self.deadline()).await;
-        status.is_ok_and(|status| status.members.len() > 1)
+        self.status().await.is_ok_and(|status| status.members.len() > 1)
+    }
+
+    /// The members and the owners of the slots. A group that nobody has joined has neither.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn status(&self) -> Result<GroupStatus, StoreFault> {
+        match Box::pin(self.groups.status(&self.joining.group, self.deadline())).await {
+            Err(GroupError::Store(fault)) => Err(fault),
+            status => Ok(status.unwrap_or_default()),
+        }
     }
 
     /// The name of this process among the members of the group.

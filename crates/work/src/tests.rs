@@ -161,3 +161,40 @@ async fn a_session_that_has_expired_during_an_outage_goes_on() {
         () = slots.keep_session(&session, world.sleep(60 * SECOND)) => {}
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn processes_on_standby_are_members_only_while_there_is_no_other() {
+    let (world, space) = setup();
+    let standby = tokio::sync::watch::Sender::new(true);
+    for name in ["a", "b"] {
+        let slots = Slots::new(&space, "store", "app", 4).with_member(name);
+        slots.follow_standby(standby.subscribe());
+        let run = async move {
+            let owning = async {
+                loop {
+                    slots.until_needed().await;
+                    slots.run(slots.until_relieved(), |slot| slot.draining.cancelled_owned()).await;
+                }
+            };
+            tokio::join!(biased; owning, slots.show_standby());
+        };
+        drop(world.spawn("member", Box::pin(run)));
+    }
+    let members_after = async |seconds| {
+        world.sleep(seconds * SECOND).await;
+        Slots::new(&space, "store", "app", 4).status().await.unwrap().members.len()
+    };
+    assert!(members_after(1).await > 0);
+    members_after(11).await;
+    for _ in 0..30 {
+        assert_eq!(members_after(1).await, 2);
+    }
+    let (_, stop) = member(&space);
+    assert_eq!((members_after(4).await, members_after(60).await), (1, 1));
+    standby.send_replace(false);
+    assert_eq!(members_after(2).await, 3);
+    standby.send_replace(true);
+    assert_eq!(members_after(4).await, 1);
+    stop.cancel();
+    assert_eq!((members_after(5).await, members_after(7).await), (0, 2));
+}

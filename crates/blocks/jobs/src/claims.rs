@@ -165,10 +165,9 @@ impl Jobs {
             |job: &Job| job.claim.as_ref() == Some(claim) || Bug::FinishReplacedJob.is_planted();
         let body = async |tx: Tx| {
             if let Some(job) = self.read(&tx, name).await?.filter(is_called) {
-                let claim = Some(Claim { since_ms: started.0, ..claim.clone() });
                 let failed = job.last_call(result, now).filter(|last| last.failure.is_some());
                 let next =
-                    self.change(&tx, name, job, |job| Job { claim, ..job }.after_call(result, now));
+                    self.change(&tx, name, job, |job| job.after_attempt(result, (started, now)));
                 if let (None, Some(last)) = (next, failed) {
                     tx.put(&FAILED, &self.key(name), &last, Some(now.plus(FAILURE_KEPT)));
                 }

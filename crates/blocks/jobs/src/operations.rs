@@ -103,6 +103,52 @@ fn check(name: &str) -> Result<(), JobError> {
     if is_valid { Ok(()) } else { Err(JobError::Name(name.len())) }
 }
 
+impl Job {
+    /// The record of a job that is added at `now`.
+    ///
+    /// # Errors
+    /// If its times make no sense.
+    pub fn planned(new: NewJob, now: Wall) -> Result<Self, JobError> {
+        let first = match &new.schedule {
+            None => None,
+            Some(text) if text.len() > SCHEDULE_BYTES_MAX => {
+                let why = format!("it has more than {SCHEDULE_BYTES_MAX} bytes");
+                return Err(JobError::Schedule { schedule: text.chars().take(40).collect(), why });
+            }
+            Some(text) => {
+                let refused = |why| JobError::Schedule { schedule: text.clone(), why };
+                let schedule = Schedule::parse(text).map_err(refused)?;
+                if schedule.has_no_pause() && new.repeats.unwrap_or(0) == 0 && new.ends.is_none() {
+                    return Err(refused("it has no pause, so the job needs an end".into()));
+                }
+                let next = schedule.after(now);
+                Some(next.ok_or_else(|| refused("it has no occurrence in the future".into()))?)
+            }
+        };
+        let next = new.due.or(first).ok_or(JobError::Never)?;
+        if new.due.zip(new.ends).is_some_and(|(due, ends)| due > ends) {
+            return Err(JobError::EndsTooEarly);
+        }
+        // 0 is stored for no end.
+        let ends_ms = new.ends.map(|ends| ends.0.max(1));
+        Ok(Self {
+            // Without a schedule the job runs once, whatever `repeats` is.
+            schedule: new.schedule.unwrap_or_default(),
+            repeats: new.repeats.unwrap_or_default(),
+            ends_ms: ends_ms.unwrap_or(0),
+            // A job that expires before its first run is due for its removal.
+            next_ms: next.0.min(ends_ms.unwrap_or(u64::MAX).min(RUNNING - 2) + 1),
+            data_type: new.data_type,
+            data: new.data,
+            failure_policy: Some(new.failure_policy.unwrap_or(DEFAULT_FAILURE_POLICY)),
+            missed: new.missed.unwrap_or(Missed::Once).into(),
+            is_json: new.is_json,
+            written: new.written,
+            ..Self::default()
+        })
+    }
+}
+
 impl Jobs {
     /// The jobs of `app` in `space`. Processes that use the same space and name share them.
     #[must_use]
@@ -158,7 +204,7 @@ impl Jobs {
     ) -> Result<(), JobError> {
         check(name.trim())?;
         check(name)?;
-        let job = Self::planned(new, now)?;
+        let job = Job::planned(new, now)?;
         let body = async |tx: Tx| {
             if let Some((known, _)) = tx.get(&JOBS, &self.key(name)).await? {
                 if !overwrite {
@@ -172,46 +218,6 @@ impl Jobs {
         };
         self.space.transact(self.deadline(), body).await.map_err(TransactError::into_error)?;
         Ok(())
-    }
-
-    pub(crate) fn planned(new: NewJob, now: Wall) -> Result<Job, JobError> {
-        let first = match &new.schedule {
-            None => None,
-            Some(text) if text.len() > SCHEDULE_BYTES_MAX => {
-                let why = format!("it has more than {SCHEDULE_BYTES_MAX} bytes");
-                return Err(JobError::Schedule { schedule: text.chars().take(40).collect(), why });
-            }
-            Some(text) => {
-                let refused = |why| JobError::Schedule { schedule: text.clone(), why };
-                let schedule = Schedule::parse(text).map_err(refused)?;
-                if schedule.has_no_pause() && new.repeats.unwrap_or(0) == 0 && new.ends.is_none() {
-                    return Err(refused("it has no pause, so the job needs an end".into()));
-                }
-                let next = schedule.after(now);
-                Some(next.ok_or_else(|| refused("it has no occurrence in the future".into()))?)
-            }
-        };
-        let next = new.due.or(first).ok_or(JobError::Never)?;
-        if new.due.zip(new.ends).is_some_and(|(due, ends)| due > ends) {
-            return Err(JobError::EndsTooEarly);
-        }
-        // 0 is stored for no end.
-        let ends_ms = new.ends.map(|ends| ends.0.max(1));
-        Ok(Job {
-            // Without a schedule the job runs once, whatever `repeats` is.
-            schedule: new.schedule.unwrap_or_default(),
-            repeats: new.repeats.unwrap_or_default(),
-            ends_ms: ends_ms.unwrap_or(0),
-            // A job that expires before its first run is due for its removal.
-            next_ms: next.0.min(ends_ms.unwrap_or(u64::MAX).min(RUNNING - 2) + 1),
-            data_type: new.data_type,
-            data: new.data,
-            failure_policy: Some(new.failure_policy.unwrap_or(DEFAULT_FAILURE_POLICY)),
-            missed: new.missed.unwrap_or(Missed::Once).into(),
-            is_json: new.is_json,
-            written: new.written,
-            ..Job::default()
-        })
     }
 
     /// The job called `name`.

@@ -68,7 +68,8 @@ impl Job {
     }
 
     /// Whether the job ends before a call that would start at `now_ms`.
-    pub(crate) fn has_expired(&self, now_ms: u64) -> bool {
+    #[must_use]
+    pub fn has_expired(&self, now_ms: u64) -> bool {
         !self.lasts_until(self.next_ms.max(now_ms.saturating_sub(END_TOLERANCE_MS)))
     }
 
@@ -84,11 +85,8 @@ impl Job {
     }
 
     /// The record of a call that ended at `now`; `None` if it was no attempt.
-    pub(crate) fn last_call(
-        &self,
-        result: &Result<(), CallFailure>,
-        now: Wall,
-    ) -> Option<LastCall> {
+    #[must_use]
+    pub fn last_call(&self, result: &Result<(), CallFailure>, now: Wall) -> Option<LastCall> {
         let failure = match result {
             Ok(()) => None,
             Err(CallFailure::Away(_) | CallFailure::Withdrawn) => return None,
@@ -106,8 +104,19 @@ impl Job {
         Some(LastCall { ended_ms: now.0, attempt, failure, failed_in_a_row, failing_since_ms })
     }
 
+    /// The job after a call that lasted from `started` to `now`.
+    #[must_use]
+    pub fn after_attempt(
+        self,
+        result: &Result<(), CallFailure>,
+        (started, now): (Wall, Wall),
+    ) -> Option<Self> {
+        Self { claim: Some(Claim { since_ms: started.0, ..Claim::default() }), ..self }
+            .after_call(result, now)
+    }
+
     /// The job after a call that ended at `now`.
-    pub(crate) fn after_call(self, result: &Result<(), CallFailure>, now: Wall) -> Option<Self> {
+    fn after_call(self, result: &Result<(), CallFailure>, now: Wall) -> Option<Self> {
         let Some(last) = self.last_call(result, now) else {
             return Some(Self { claim: None, ..self });
         };

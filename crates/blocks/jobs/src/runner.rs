@@ -184,7 +184,7 @@ impl Runner {
     /// Owns the jobs until the slot drains.
     async fn own(self: Arc<Self>, slot: Slot, leave: CancellationToken) {
         if let Some((name, new)) = self.handler.configured()
-            && let Ok(job) = Jobs::planned(new, self.world().wall())
+            && let Ok(job) = Job::planned(new, self.world().wall())
         {
             let ensure = || self.jobs.ensure(name, &job, &slot.fence);
             unless(&slot.draining, until_done(self.world(), STORE, ensure)).await;

@@ -36,6 +36,7 @@ impl Block for WorkflowBlock {
             host.part().get_or_init(|| Workflows::new(space.clone(), &host.storage_name()));
         for engine in [workflows, workflows.sagas()] {
             engine.observe(Box::new(api::Telemetry::of(host)));
+            engine.0.ownership.slots.follow_standby(host.standby.subscribe());
         }
     }
 

@@ -50,6 +50,11 @@ impl Hub {
         self.workers.count() > 0 && !self.ownership.draining.is_cancelled()
     }
 
+    /// A version of the app that is held back runs only what no other has the code for.
+    pub(crate) fn takes(&self, offer: &Offer) -> bool {
+        self.takes_offers() && !(offer.is_overflow() && self.ownership.slots.is_on_standby())
+    }
+
     pub(crate) fn is_offered(&self, instance: &str) -> bool {
         locked(&self.ownership.offered).contains_key(instance) && self.takes_offers()
     }
@@ -60,7 +65,8 @@ impl Hub {
 
     /// Adds this process to those that have declined `offer`. Returns whether all that have workers have.
     pub(crate) async fn decline(&self, offer: &mut Offer) -> Result<bool, StoreFault> {
-        let members = self.members(&self.app).await?;
+        let mut members = self.ownership.slots.members_on_standby().await?;
+        members.extend(self.members(&self.app).await?);
         offer.declined_by.retain(|member| members.contains(member));
         if !self.has_declined(offer) {
             offer.declined_by.push(self.ownership.member().to_owned());

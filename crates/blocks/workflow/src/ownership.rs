@@ -35,7 +35,7 @@ const WAKING_MAX: usize = 256;
 
 /// The slots of one app, as one process has them.
 pub(crate) struct Ownership {
-    slots: Slots,
+    pub(crate) slots: Slots,
     pub(crate) lease: Duration,
     /// The session under which this process claims activities.
     session: Mutex<Option<String>>,
@@ -138,13 +138,11 @@ impl Hub {
         let Ownership { slots, draining, closed, is_assigned, .. } = &self.ownership;
         while !closed.is_cancelled() {
             if self.workers.count() > 0 && !draining.is_cancelled() {
-                let stop = async {
-                    draining.run_until_cancelled(self.until_workerless()).await.unwrap_or(())
-                };
                 tokio::select! {
                     biased;
-                    () = slots.run(stop, |slot| Arc::clone(self).own(Arc::new(slot))) => {}
+                    () = Box::pin(self.own_slots()) => {}
                     () = self.follow_offers() => {}
+                    never = slots.show_standby() => match never {},
                 }
                 continue;
             }
@@ -156,6 +154,31 @@ impl Hub {
             let pause = Deadline::after(&**self.world(), WORKERLESS_GRACE);
             let waiting = within(&**self.world(), pause, workers.changed());
             let _changed = closed.run_until_cancelled(waiting).await;
+        }
+    }
+
+    /// Owns slots until this process has no workers or drains, unless another version of the app is to have them.
+    async fn own_slots(self: &Arc<Self>) {
+        let Ownership { slots, draining, is_assigned, .. } = &self.ownership;
+        let unable = || draining.run_until_cancelled(self.until_workerless());
+        while self.takes_offers() {
+            // Instances would not replay on the old version once the new one has run them.
+            if slots.is_on_standby() {
+                is_assigned.send_replace(true);
+                tokio::select! {
+                    biased;
+                    _ = unable() => return,
+                    () = slots.until_needed() => {}
+                }
+            }
+            let stop = async {
+                tokio::select! {
+                    biased;
+                    _ = unable() => {}
+                    () = slots.until_relieved() => {}
+                }
+            };
+            slots.run(stop, |slot| Arc::clone(self).own(Arc::new(slot))).await;
         }
     }
 

@@ -333,6 +333,25 @@ impl AppChannel {
         self.exchange(&mut Outgoing::new(request).await, timeouts).await
     }
 
+    /// Like [`AppChannel::send_with`], for a request whose outcome counts as that of a call.
+    ///
+    /// # Errors
+    /// [`CallError`] when there is no response.
+    pub async fn send_watched(
+        &self,
+        request: Request<Body>,
+        timeouts: Timeouts,
+    ) -> Result<Response<Body>, CallError> {
+        let watched = self.begin_watch();
+        let mut result = self.send_with(request, timeouts).await;
+        watched.into_iter().for_each(|it| it.end(&mut result));
+        result
+    }
+
+    fn begin_watch(&self) -> Option<Box<Watched>> {
+        self.watch.load().as_ref().map(|it| Watched::begin(Arc::clone(&**it), &self.world))
+    }
+
     /// Waits for a place under the local app's concurrency limit, which is held until the result is dropped. The caller
     /// can then check that its call is still wanted, and make it with [`AppChannel::send_admitted`].
     ///
@@ -494,8 +513,7 @@ impl AppChannel {
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
         let trace = request.head.headers.get(header::TRACE).cloned();
-        let watched =
-            self.watch.load().as_ref().map(|it| Watched::begin(Arc::clone(&**it), &self.world));
+        let watched = self.begin_watch();
         let mut result = self.exchange(request, timeouts).await;
         watched.into_iter().for_each(|it| it.end(&mut result));
         let mut response = result?;
@@ -663,6 +681,14 @@ impl AppChannel {
             self.world.sleep(every.max(Duration::from_millis(1))).await;
         }
         self.closed.store(None);
+    }
+
+    /// Whether a connection to the app's address is refused now.
+    pub async fn refuses_connections(&self) -> bool {
+        self.pool()
+            .probe()
+            .await
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
     }
 
     fn note_closed(&self) {

@@ -13,6 +13,7 @@ mod lookup;
 mod protocol;
 mod requirements;
 mod resolve;
+mod runtimes;
 mod table;
 mod target;
 
@@ -27,6 +28,7 @@ pub(crate) use requirements::REQUIREMENTS;
 pub(crate) use requirements::Requirements;
 pub(crate) use resolve::key;
 pub use resolve::split_invocation;
+pub use runtimes::RuntimeService;
 pub(crate) use target::Member;
 pub use target::{Base, HttpEndpoint, Instances, Target};
 
@@ -59,6 +61,8 @@ pub struct Directory {
     is_starting: tokio::sync::watch::Sender<bool>,
     /// Why other processes refuse this one, while they do.
     shut_out: ArcSwapOption<String>,
+    runtimes: ArcSwap<HashMap<String, Arc<AppChannel>>>,
+    services: ArcSwap<HashMap<String, Weak<dyn RuntimeService>>>,
 }
 
 #[derive(Default)]

@@ -83,7 +83,8 @@ impl Pool {
         let (read, written) = (traffic.read(), traffic.written());
         let request = self.request_for_http1(outgoing);
         let upload = request.body().progress();
-        let method = request.method().clone();
+        let may_repeat = is_idempotent(request.method())
+            && outgoing.head.extensions.get::<crate::SentOnce>().is_none();
         let waiting = IdleTimeout::before_response(timeouts);
         let exchanged = with_idle_timeout(
             &**self.world(),
@@ -121,7 +122,7 @@ impl Pool {
         }
         let ExchangeError { error, request } = failed;
         let nothing_sent = request.is_some() || traffic.written() == written;
-        let repeatable = nothing_sent || (is_idempotent(&method) && traffic.read() == read);
+        let repeatable = nothing_sent || (may_repeat && traffic.read() == read);
         let restored = match (request, spare) {
             (Some(request), _) => {
                 let (head, body) = request.into_parts();

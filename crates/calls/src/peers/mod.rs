@@ -350,7 +350,9 @@ impl Relay {
                 (caller, parts(headers, &OPERATION)?.map(|[operation]| operation))
             }
         };
-        if headers.contains_key(PROTOCOL) {
+        if app_id.is_empty() {
+            return self.directory.answer_runtime(head.uri.path(), body).await;
+        } else if headers.contains_key(PROTOCOL) {
             return self.describe(&namespace, &app_id);
         }
         // The caller's process enforces the idle timeouts, and ends the call by cancelling it.

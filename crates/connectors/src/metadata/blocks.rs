@@ -39,11 +39,7 @@ const STATE: &[MetadataKey] = &[
     ),
     used("outboxPublishPubsub outboxPublishTopic", "where transactions publish their events"),
     embedded("durability", "`flush` (the default) or `relaxed`"),
-    MetadataKey::new(
-        "actorStateStore",
-        Support::Needless,
-        "workflows are kept in the embedded store",
-    ),
+    used("actorStateStore", "whether actors keep their state here, and not in `statestore`"),
     no_effect(
         "outboxPubsub outboxDiscardWhenMissingState",
         "an event is stored by the same commit as its state",

@@ -18,6 +18,7 @@ pub static BLOCKS: LazyLock<Blocks> = LazyLock::new(|| {
         &outrigger_sites::SitesBlock,
         &outrigger_workflow::WorkflowBlock,
         &outrigger_jobs::JobsBlock,
+        &outrigger_actors::ActorsBlock,
         &outrigger_configuration::ConfigurationBlock,
         &outrigger_secrets::SecretsBlock,
         &outrigger_bindings::BindingsBlock,

@@ -57,11 +57,6 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
                 format!("{name} does not apply to the app {id}, for which {resource} names other policies")
             }));
         }
-        for name in targets.actors.keys() {
-            lines.push(format!(
-                "the policies that {resource} names for actors of the type {name} have no effect: this build has no actors"
-            ));
-        }
     }
     lines
 }
@@ -154,11 +149,11 @@ spec:
         assert!(issues.is_empty(), "{issues:?}");
         let bodies: Vec<&Body> = found.iter().map(|document| &document.body).collect();
         let mut lines = policies(&bodies, &found);
-        assert_eq!(lines.len(), 4, "{lines:?}");
+        assert_eq!(lines.len(), 3, "{lines:?}");
         let unused =
             lines.iter().position(|line| line.starts_with("DefaultAppRetryPolicy does not"));
         lines.remove(unused.expect("a default that does not apply"));
-        assert!(lines[0].contains("component locks") && lines[2].contains("type Cart"));
+        assert!(lines[0].contains("component locks"));
         assert!(lines[1].ends_with("there is no such component. Did you mean store?"), "{lines:?}");
     }
 

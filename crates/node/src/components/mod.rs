@@ -115,11 +115,7 @@ pub(super) async fn build(
         policies: &policies,
         previous: previous.map(|(components, _)| components),
         previous_secrets: previous.map(|(_, secrets)| secrets),
-        built: Components {
-            resiliencies: policies.names(),
-            calls: policies.calls(node.world.random(), node.world.mono())?,
-            ..Components::default()
-        },
+        built: policies.components(&*node.world)?,
         endpoints: Vec::new(),
         notices: loaded.home_folder_notices(app),
         issues: Vec::new(),
@@ -416,9 +412,7 @@ impl Builder<'_> {
         let name = &component.head.name;
         let encryption = self.encryption(component, settings, backend)?;
         if settings.switch("actorStateStore")? == Some(true) {
-            tracing::info!(
-                "actorStateStore of {name} has no effect: workflows are kept in the embedded store"
-            );
+            self.built.insert(name.clone(), Arc::new(outrigger_actors::api::ActorStore));
         }
         let durability = durability(component, settings, backend)?;
         let prefix = self.state_prefix(name, settings, backend)?;

@@ -263,27 +263,30 @@ impl Members {
             self.direct.follow(&processes, store);
         }
         let mut channels = HashMap::new();
-        let mut apps = Vec::new();
+        let (mut apps, mut runtimes) = (Vec::new(), HashMap::new());
         for RegisteredProcess { instance, apps: hosted, .. } in &processes {
+            let mut channel_to = |namespace: &str, app: &str, protocol: &str| {
+                let known = ChannelKey {
+                    process: instance.id.clone(),
+                    direct_address: instance.direct_address.clone(),
+                    is_registered: registered.contains(&instance.id),
+                    namespace: namespace.to_owned(),
+                    app: app.to_owned(),
+                    protocol: protocol.to_owned(),
+                };
+                let channel =
+                    self.channels.get(&known).cloned().or_else(|| self.open_channel(&known))?;
+                channels.insert(known, Arc::clone(&channel));
+                Some(channel)
+            };
+            runtimes.extend(channel_to("", "", "http").map(|it| (instance.id.clone(), it)));
             for App { id, namespace, protocol, profile, .. } in hosted {
                 let channel = protocol.as_ref().and_then(|protocol| {
-                    let known = ChannelKey {
-                        process: instance.id.clone(),
-                        direct_address: instance.direct_address.clone(),
-                        is_registered: registered.contains(&instance.id),
-                        namespace: namespace.clone(),
-                        app: id.clone(),
-                        protocol: protocol.clone(),
-                    };
-                    let channel = match self.channels.get(&known) {
-                        Some(channel) => Arc::clone(channel),
-                        None => self.open_channel(&known)?,
-                    };
+                    let channel = channel_to(namespace, id, protocol)?;
                     // The other process reports the readiness of its app.
                     channel.set_ready(profile.ready);
                     channel.set_unready(&profile.unready);
                     channel.set_version(&profile.version);
-                    channels.insert(known, Arc::clone(&channel));
                     Some(channel)
                 });
                 apps.push(PeerInstance {
@@ -297,6 +300,7 @@ impl Members {
         }
         (self.channels, self.published) = (channels, processes);
         self.directory.set_peer_instances(apps);
+        self.directory.set_runtimes(runtimes);
     }
 
     fn open_channel(

@@ -198,6 +198,7 @@ fn api(layers: &Layers) -> Settings {
         allowed_origins: origins.map(ToOwned::to_owned).collect(),
         idempotency_keys: layers.switch("app.idempotency-keys"),
         log_requests: layers.switch("api.logging"),
+        ask_for_actors: !layers.list("app.disable-init-endpoints").contains(&"config".to_owned()),
         ask_for_subscriptions: !layers
             .list("app.disable-init-endpoints")
             .contains(&"subscribe".to_owned()),

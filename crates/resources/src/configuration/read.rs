@@ -105,7 +105,9 @@ impl Configuration {
                 store.finish(report);
             }
         });
-        for (name, feature) in [("wasm", "WebAssembly"), ("actors", "actors")] {
+        for (name, feature) in
+            [("wasm", "WebAssembly"), ("actors", "state stores for single actor types")]
+        {
             note_no_effect(report, spec, name, feature);
         }
     }

@@ -121,5 +121,5 @@ catalogue! {
     CONVERSATION_NOT_FOUND = "ERR_CONVERSATION_NOT_FOUND", "", 400, InvalidArgument,
         "Conversation components are not implemented yet.";
     ACTOR_RUNTIME_NOT_FOUND = "ERR_ACTOR_RUNTIME_NOT_FOUND", "", 500, Internal,
-        "Actors are not implemented yet.";
+        "Name a state store statestore, or set actorStateStore on one; the runtime needs its own store too.";
 }

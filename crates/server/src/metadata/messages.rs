@@ -39,7 +39,10 @@ pub struct RuntimeMetadata {
     pub extended: BTreeMap<String, String>,
     /// How the app is reached.
     pub app_connection_properties: AppConnectionProperties,
-    /// Actors are not served.
+    /// The active actors, by type.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub actors: Vec<ActorCount>,
+    /// The state of actors.
     pub actor_runtime: ActorRuntime,
 }
 
@@ -139,18 +142,33 @@ pub struct AppHealthProperties {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ActorRuntime {
-    /// `DISABLED`.
+    /// `RUNNING`; `INITIALIZING` while the app's types are not known or not hosted; `DISABLED` without a store.
     pub runtime_status: String,
-    /// Empty.
-    pub active_actors: Vec<String>,
-    /// False.
+    /// The active actors, by type.
+    pub active_actors: Vec<ActorCount>,
+    /// Whether it is running.
     pub host_ready: bool,
-    /// Empty.
+    /// `placement: connected` while it is running.
     pub placement: String,
+}
+
+/// The active actors of a type.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ActorCount {
+    /// The type.
+    pub r#type: String,
+    /// How many there are at this runtime.
+    pub count: i32,
 }
 
 impl From<pb::GetMetadataResponse> for RuntimeMetadata {
     fn from(all: pb::GetMetadataResponse) -> Self {
+        let (actors, count) =
+            (all.actor_runtime.unwrap_or_default(), |one: pb::ActiveActorsCount| ActorCount {
+                r#type: one.r#type,
+                count: one.count,
+            });
         let component = |one: pb::RegisteredComponents| ListedComponent {
             name: one.name,
             r#type: one.r#type,
@@ -179,9 +197,12 @@ impl From<pb::GetMetadataResponse> for RuntimeMetadata {
                 .app_connection_properties
                 .map(connection)
                 .unwrap_or_default(),
+            actors: all.active_actors_count.into_iter().map(count).collect(),
             actor_runtime: ActorRuntime {
-                runtime_status: "DISABLED".to_owned(),
-                ..ActorRuntime::default()
+                runtime_status: actors.runtime_status().as_str_name().to_owned(),
+                active_actors: actors.active_actors.into_iter().map(count).collect(),
+                host_ready: actors.host_ready,
+                placement: actors.placement,
             },
         }
     }

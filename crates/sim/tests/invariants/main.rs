@@ -14,13 +14,14 @@
 //! | `served_after_death.rs` | the slots of a dead node are served again within three seconds; and a control |
 //! | `nothing_lost.rs` | every acknowledged commit is applied exactly once |
 //! | `workflows_end.rs` | workflows complete, and each of their activities is applied once |
-//! | `data/` | sharded keys are linearizable; sites converge in causal order; they have their own harness |
+//! | `data/` | sharded keys are linearizable; sites converge in causal order; actors lose no update; they have their own harness |
 //! | `work/` | work that calls an app starts once, in time, and never after its end; it has its own harness |
 //!
 //! | file | infrastructure |
 //! |---|---|
 //! | `seeds.rs` | [`seeds::Invariant`], and its runs: faults, healing, progress, final check |
 //! | `cluster.rs` | the nodes, and the context of their workloads |
+//! | `actor_hosts.rs` | how the hosts of actors reach each other |
 //! | `fleet.rs` | workers that share slots, and how slots move when a worker joins, leaves or dies |
 //! | `holder.rs` | the key space on a disk or in memory, and the node that holds it |
 //! | `remote.rs` | the key space client of the other nodes |
@@ -30,6 +31,7 @@
 //! [`seeds::hold`]. Its `work` runs on every node, and uses the code under test as the binary would; it records its
 //! observations in the struct, which all nodes share. Then see it fail: break the code, or plant a control.
 
+mod actor_hosts;
 mod cluster;
 mod data;
 mod fair_queue;

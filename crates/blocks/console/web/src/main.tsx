@@ -6,6 +6,7 @@ import { route, setToken, token, usePoll } from "./api";
 import type { ProblemList, Session } from "./messages";
 import { Badge, Choice, Command, Empty, Loaded, Notice, Page } from "./parts";
 import { link, type Parameters, place, RANGES, SessionContext, since, useRole, useSession } from "./place";
+import { Actor, Actors } from "./screens/actors";
 import { App } from "./screens/app";
 import { Data } from "./screens/data";
 import { Events, Topic } from "./screens/events";
@@ -32,6 +33,8 @@ const SCREENS = new Map<string, Screen>([
   ["stream", { view: Stream, under: "streams", hasPayloads: true }],
   ["workflows", { view: Workflows, label: "Workflows", hasPayloads: true }],
   ["workflow", { view: Workflow, under: "workflows", hasPayloads: true }],
+  ["actors", { view: Actors, label: "Actors", hasPayloads: true }],
+  ["actor", { view: Actor, under: "actors", hasPayloads: true }],
   ["slos", { view: Slos, label: "SLOs" }],
   ["data", { view: Data, label: "Data", hasPayloads: true }],
   ["system", { view: System, label: "System" }],

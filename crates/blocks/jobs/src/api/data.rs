@@ -61,7 +61,8 @@ pub(super) fn any(job: &Job) -> Any {
 }
 
 /// Valid JSON without the white space between its tokens.
-fn compact(json: &str) -> String {
+#[must_use]
+pub fn compact(json: &str) -> String {
     let (mut is_in_string, mut is_escaped) = (false, false);
     let is_kept = |c: &char| {
         is_in_string ^= *c == '"' && !is_escaped;

@@ -40,7 +40,7 @@ async fn add(x: Call, request: Request<pb::ScheduleJobRequest>) -> Answer<pb::Sc
         repeats: job.repeats,
         data_type: data.type_url,
         data: data.value,
-        failure_policy: job.failure_policy.map(|policy| failure_policy(&policy)),
+        failure_policy: job.failure_policy.as_ref().map(failure_policy_of),
         ..timed(now, WrittenTimes { due: job.due_time, ends: job.ttl })?
     };
     let added = find(&x.host)?.add_as_of(now, &job.name, new, overwrite).await;
@@ -49,7 +49,8 @@ async fn add(x: Call, request: Request<pb::ScheduleJobRequest>) -> Answer<pb::Sc
 }
 
 /// Converts a failure policy from its wire form.
-fn failure_policy(policy: &common::JobFailurePolicy) -> FailurePolicy {
+#[must_use]
+pub fn failure_policy_of(policy: &common::JobFailurePolicy) -> FailurePolicy {
     match &policy.policy {
         Some(Policy::Constant(constant)) => {
             let pause = constant.interval.and_then(|pause| Duration::try_from(pause).ok());

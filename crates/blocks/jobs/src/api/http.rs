@@ -91,7 +91,11 @@ fn count(field: &str, given: Option<Value>) -> Result<Option<u32>, Fault> {
     given.map(|given| unquoted(&given).parse().map_err(|_| malformed(&wrong(given)))).transpose()
 }
 
-fn failure_policy(given: PolicyBody<'_>) -> Result<FailurePolicy, Fault> {
+/// Reads a failure policy.
+///
+/// # Errors
+/// If it is malformed.
+pub fn failure_policy(given: PolicyBody<'_>) -> Result<FailurePolicy, Fault> {
     let constant = match (given.constant, given.drop) {
         (None, _) => return Ok(FailurePolicy { retries: Some(0), pause_ms: 0 }),
         (Some(constant), None) => constant,

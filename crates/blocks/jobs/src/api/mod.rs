@@ -9,7 +9,11 @@ pub mod messages;
 mod operation;
 pub(crate) mod problems;
 
+pub use data::compact;
 pub(crate) use deliver::run_jobs;
+pub use grpc::failure_policy_of;
+pub use http::failure_policy;
+pub use operation::timed;
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

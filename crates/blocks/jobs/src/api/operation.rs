@@ -38,7 +38,10 @@ pub(super) fn fault(error: &JobError) -> Fault {
 }
 
 /// A job that has only its times. A `ttl` that is a duration counts from the first call.
-pub(super) fn timed(now: Wall, written: WrittenTimes) -> Result<NewJob, Fault> {
+///
+/// # Errors
+/// If a time cannot be read.
+pub fn timed(now: Wall, written: WrittenTimes) -> Result<NewJob, Fault> {
     let due = written.due.as_deref().map(|text| parse_time(now, text)).transpose()?;
     let start = due.unwrap_or(now).max(now);
     let ends = written.ends.as_deref().map(|text| parse_time(start, text)).transpose()?;

@@ -14,6 +14,7 @@ mod outbox;
 mod outbox_publisher;
 pub(crate) mod pending;
 pub(crate) mod problems;
+mod scope;
 mod search;
 mod telemetry;
 
@@ -24,6 +25,7 @@ pub use operation::{CAPABILITIES as STATE_CAPABILITIES, StateComponent};
 pub use outbox::{Joined, Outbox};
 pub use outbox_publisher::OutboxPublisher;
 pub use pending::{marked_by, marks};
+pub use scope::Scope;
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

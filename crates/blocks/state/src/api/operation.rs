@@ -85,6 +85,8 @@ pub(super) struct StateStore<'a> {
     pub(super) cached: Option<Arc<CachedComponent>>,
     /// The condition of another block whose writes join the commit, and the key space as that block commits to it.
     pub(super) joined: Option<(Space, Bytes, Option<u64>)>,
+    /// What its keys begin with, if not with the prefix of the component.
+    pub(super) scope: Option<String>,
     /// The oldest revision that a read accepts; `None` for the newest.
     pub(super) oldest: Option<u64>,
     /// The revision that was read or written; 0 for none.
@@ -168,6 +170,7 @@ pub(super) fn find<'a>(
         component,
         cached,
         joined: None,
+        scope: None,
         oldest: None,
         revision: AtomicU64::new(0),
         consistency: Consistency::Unspecified,
@@ -616,6 +619,9 @@ impl StateStore<'_> {
     }
 
     pub(super) fn physical(&self, key: &str) -> Result<String, Fault> {
+        if let Some(scope) = &self.scope {
+            return Ok([scope, key].concat());
+        }
         let Self { host, component, .. } = self;
         component
             .prefix
@@ -626,11 +632,16 @@ impl StateStore<'_> {
     /// What the physical keys of the app begin with.
     pub(super) fn key_start(&self) -> String {
         let Self { host, component, .. } = self;
-        component.prefix.start(&host.app_id, &host.namespace, &component.name)
+        self.scope.clone().unwrap_or_else(|| {
+            component.prefix.start(&host.app_id, &host.namespace, &component.name)
+        })
     }
 
     /// The key without its prefix, as the app knows it.
     pub(super) fn logical_key<'a>(&self, physical: &'a str) -> &'a str {
+        if let Some(scope) = &self.scope {
+            return physical.strip_prefix(scope).unwrap_or(physical);
+        }
         let Self { host, component, .. } = self;
         let (prefix, name) = (&component.prefix, &component.name);
         prefix.strip(&host.app_id, &host.namespace, name, physical).unwrap_or(physical)

@@ -251,9 +251,9 @@ impl<'a> Search<'a> {
         self.spent.entries += page.entries.len();
         self.spent.bytes += page.entries.iter().map(|it| it.item.data.len()).sum::<usize>();
         let own = |Listed { key, item }| {
-            let key = key
-                .strip_prefix(&start)
-                .filter(|key| !key.is_empty() && !key.contains(KEY_SEPARATOR))?;
+            let key = key.strip_prefix(&start).filter(|key| {
+                !key.is_empty() && (store.scope.is_some() || !key.contains(KEY_SEPARATOR))
+            })?;
             let item = store.decrypt(key, Some(item)).transpose()?;
             let is_id =
                 item.as_ref().map_or(key.starts_with(PREFIX), |it| is_marker(key, &it.data));

@@ -237,12 +237,6 @@ const JAVASCRIPT_CONCURRENCY: [usize; 2] = [32, 9];
 
 async fn work(x: Call, request: Request<pb::GetWorkItemsRequest>) -> Answer<Items> {
     let workflows = find(&x.host, None)?;
-    // Instances would not replay on the old version once the new one has run them.
-    let mut standby = x.host.standby.subscribe();
-    if x.stop.run_until_cancelled(async { drop(standby.wait_for(|it| !it).await) }).await.is_none()
-    {
-        return Err(tonic::Status::unavailable("the runtime is stopping"));
-    }
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok());
     let is_javascript = agent.is_some_and(|agent| agent.contains("grpc-node-js"));
     let capabilities = request.into_inner().capabilities;

@@ -47,7 +47,7 @@ impl Runner {
         if self.is_owner() {
             return taken.len() < record.activities.len();
         }
-        self.hub.takes_offers() && record.offers.iter().any(|offer| is_open(offer.number))
+        record.offers.iter().any(|offer| self.hub.takes(offer) && is_open(offer.number))
     }
 
     /// Removes the claims that are over: those of activities that have ended, that this process no longer runs, or whose

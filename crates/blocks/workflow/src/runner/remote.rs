@@ -60,7 +60,7 @@ impl Runner {
         };
         message.has_begun |= message.claim.is_some() && !self.given_back.contains(&number);
         let offer = message.offer.as_ref();
-        let may_run = slot.is_some() || offer.is_some() && hub.takes_offers();
+        let may_run = slot.is_some() || offer.is_some_and(|it| hub.takes(it));
         let is_declined = offer.is_some_and(|offer| hub.has_declined(offer));
         let (mut ticket, mut overflows) = (None, false);
         if may_run && !is_running && (!is_declined || self.retries || !self.tickets.is_empty()) {

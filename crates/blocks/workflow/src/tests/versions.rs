@@ -94,6 +94,22 @@ async fn work_goes_to_the_process_that_has_its_code_and_runs_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_version_on_standby_runs_what_no_other_has_the_code_for() {
+    for lacks in [Lacks::Version, Lacks::Workflow, Lacks::Activity] {
+        let (setup, standby) = (Setup::new(), tokio::sync::watch::Sender::new(true));
+        let (regular, held_back) = (old(&setup, lacks), setup.without_worker(i64::MAX));
+        setup.pass(1).await;
+        held_back.0.ownership.slots.follow_standby(standby.subscribe());
+        setup.add_worker(&held_back);
+        setup.pass(1).await;
+        start_all(&regular).await;
+        setup.pass(3).await;
+        assert_eq!(statuses(&regular).await, [OrchestrationStatus::Completed; 8], "{lacks:?}");
+        assert_eq!(regular.0.members(&regular.0.app).await.unwrap().len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn stalled_instances_go_on_when_another_process_gets_their_version() {
     let setup = Setup::new();
     let processes = [old(&setup, Lacks::Version), old(&setup, Lacks::Workflow)];

@@ -12,11 +12,12 @@
 //! | `model.rs` | the context of an adapter; requests to processes |
 //! | `run.rs` | one run: processes that start and stop, faults, the end |
 //! | `store.rs` | the key space as one process sees it: with latency and faults |
-//! | `workflows/`, `jobs/`, `events.rs`, `sagas/`, `transactions.rs`, `streams.rs`, `cache.rs` | the adapters, each with its planted bugs |
+//! | `workflows/`, `jobs/`, `events.rs`, `sagas/`, `transactions.rs`, `streams.rs`, `cache.rs`, `actors.rs` | the adapters, each with its planted bugs |
 //!
 //! **A new adapter** implements [`Block`]. Its app reports each execution with [`Ledger::start`](ledger::Ledger::start).
 //! Its clients tell the ledger what must happen next, and what has ended.
 
+mod actors;
 mod cache;
 mod events;
 mod jobs;

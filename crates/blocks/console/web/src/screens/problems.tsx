@@ -9,6 +9,7 @@ function causeOf({ app, kind, about }: Problem): string {
   if (workflow) return link("workflow", { app, id: workflow });
   if (app && /^(workflow|activity|workers)-/.test(kind)) return link("workflows", { app });
   if (pubsub && topic) return link("topic", { app: about.runtime ?? app, pubsub, topic });
+  if (app && about.actorType) return link("actor", { app, type: about.actorType });
   if (trace) return link("trace", { id: trace });
   if (pubsub) return link("events", { app });
   return app && (job || target || !about.process) ? link("app", { app, target }) : link("system");

@@ -1,0 +1,385 @@
+//! The callbacks of an app that speaks HTTP.
+//!
+//! | request | for |
+//! |---|---|
+//! | `GET /dapr/config` | its types and their settings |
+//! | `PUT /actors/TYPE/ID/method/NAME`, `.../method/remind/NAME`, `.../method/timer/NAME` | a turn; only 200 is success |
+//! | `DELETE /actors/TYPE/ID` | a deactivation |
+
+use super::{
+    CHAIN_HEADER,
+    operation::{from_headers, to_headers},
+    service::Types,
+    times,
+};
+use crate::{ActorError, App, Cause, Reply, Request, TypeSettings, metrics, turn::NO_METHOD};
+use bytes::Bytes;
+use http::{HeaderValue, Method, StatusCode, header::CONTENT_TYPE};
+use outrigger_calls::{AppChannel, Body, CallError, Health, SentOnce, Timeouts, body};
+use outrigger_kernel::{BoxFuture, Deadline, Kind, within};
+use outrigger_resources::spellings::{duration, url};
+use outrigger_server::{
+    HealthWatch, Host, any_case, calls::presence::until_health, http::json::parse, names,
+    trace::Trace,
+};
+use serde::Serialize;
+use serde_json::{Value, value::RawValue};
+use std::{
+    future::pending,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use tokio::sync::watch;
+
+/// The default of `maxStackDepth`.
+pub(super) const DEPTH: u32 = 32;
+/// How often the app's port is tried: while it is closed, and while the app hosts actors.
+const PROBE_INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// The timeout of the request for the configuration, and how often it is made if the app answers with a server error.
+const CONFIG: (Duration, u32) = (Duration::from_secs(10), 6);
+/// The most bytes of an app's error that are passed on.
+const ERROR_BYTES_MAX: usize = 64 << 10;
+
+pub(super) struct HttpApp {
+    host: Weak<Host>,
+    channel: Arc<AppChannel>,
+    health: HealthWatch,
+}
+
+any_case! {
+    /// The response to `GET /dapr/config`, or an entry of its `entitiesConfig`.
+    Config<'a> {
+        /// The types.
+        entities: Vec<String> = "entities",
+        /// A duration.
+        idle: Value = "actorIdleTimeout",
+        /// A duration.
+        drain: Value = "drainOngoingCallTimeout",
+        /// Whether turns may finish when their actors move.
+        drains: bool = "drainRebalancedActors",
+        /// The settings of reentrancy.
+        reentrancy: Reentrancy<'a> = "reentrancy",
+        /// Other settings for some of the types.
+        by_type: Vec<Config<'a>> = "entitiesConfig",
+    }
+}
+
+any_case! {
+    /// The settings of reentrancy.
+    Reentrancy<'a> {
+        /// Whether calls of one chain may enter its turn.
+        enabled: bool = "enabled",
+        /// How deeply they may be nested.
+        depth_max: i64 = "maxStackDepth",
+    }
+}
+
+impl Config<'_> {
+    fn types(&self) -> Types {
+        let settings = |name: &String| {
+            let own = self
+                .by_type
+                .iter()
+                .flatten()
+                .rfind(|it| it.entities.iter().flatten().any(|it| it == name));
+            (name.clone(), own.unwrap_or(self).settings(self))
+        };
+        self.entities.iter().flatten().map(settings).collect()
+    }
+
+    fn settings(&self, all: &Self) -> TypeSettings {
+        let time = |given: &Option<Value>| {
+            let text = given.as_ref()?.as_str().filter(|it| !it.is_empty())?;
+            duration(text)
+                .inspect_err(
+                    |error| tracing::warn!(%error, "a setting of the app's actors is ignored"),
+                )
+                .ok()
+        };
+        // The Go SDK always says `false`, with an empty timeout.
+        let drains = |of: &Self| of.drains.filter(|_| of.drain.as_ref().is_none_or(|it| it != ""));
+        let drain = time(&self.drain).or_else(|| time(&all.drain));
+        let reentrancy = self.reentrancy.as_ref().filter(|it| it.enabled == Some(true));
+        TypeSettings {
+            idle: time(&self.idle)
+                .filter(|it| !it.is_zero())
+                .unwrap_or(TypeSettings::default().idle),
+            drain: if drains(self).or(drains(all)) == Some(false) {
+                Some(Duration::ZERO)
+            } else {
+                drain
+            },
+            depth_max: reentrancy
+                .map(|it| it.depth_max.and_then(|max| u32::try_from(max).ok()).unwrap_or(DEPTH)),
+        }
+    }
+}
+
+/// The body of the request for a reminder or a timer.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Firing<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    callback: Option<&'a str>,
+    due_time: &'a str,
+    period: &'a str,
+}
+
+/// The name of the machine on which the app of `host` runs.
+pub(super) fn machine(host: &Host) -> String {
+    match &*host.settings.app.address {
+        "" | "127.0.0.1" | "localhost" | "::1" => {
+            nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
+        }
+        address => address.to_owned(),
+    }
+}
+
+impl HttpApp {
+    /// Whether the app of `host` is asked for its actors.
+    pub(super) fn is_asked(host: &Host) -> bool {
+        host.settings.ask_for_actors
+            && host.app.as_ref().is_some_and(|channel| !channel.protocol().is_grpc())
+    }
+
+    pub(super) fn new(host: &Arc<Host>, health: HealthWatch) -> Option<Arc<Self>> {
+        let channel = host.app.clone().filter(|_| Self::is_asked(host))?;
+        Some(Arc::new(Self { host: Arc::downgrade(host), channel, health }))
+    }
+
+    pub(super) fn instance(&self) -> String {
+        format!(
+            "{}:{}",
+            self.host.upgrade().map(|host| machine(&host)).unwrap_or_default(),
+            self.channel.target().port
+        )
+    }
+
+    /// Waits until the app is healthy and has named its types. One that answers anything else has none. While it fails, `known` is
+    /// that it has none, unless it has named some before.
+    pub(super) async fn until_configured(&self, known: &watch::Sender<Option<Types>>) -> Types {
+        let Some(host) = self.host.upgrade() else { return pending().await };
+        let mut failures = 0;
+        loop {
+            until_health(&self.health, Health::Healthy).await;
+            let due = Deadline::after(&*host.world, CONFIG.0);
+            let asking = async {
+                let request =
+                    http::Request::get("/dapr/config").body(body::empty()).unwrap_or_default();
+                let (head, content) = self.channel.probe(request, due).await?.into_parts();
+                Ok::<_, CallError>((
+                    head.status,
+                    body::collect(content, host.settings.max_body_bytes).await.unwrap_or_default(),
+                ))
+            };
+            match within(&*host.world, due, asking).await {
+                Ok(Ok((StatusCode::OK, content))) => {
+                    let config = parse::<Config<'_>>(&content).inspect_err(|fault| {
+                        if content.windows(10).any(|it| it.eq_ignore_ascii_case(b"\"entities\"")) {
+                            tracing::error!(%fault, "the app's response to /dapr/config cannot be read, so it hosts no actors");
+                        }
+                    });
+                    return config.map(|it| it.types()).unwrap_or_default();
+                }
+                Ok(Ok((status, _)))
+                    if !status.is_server_error() || status == StatusCode::NOT_IMPLEMENTED =>
+                {
+                    return Types::new();
+                }
+                Ok(Err(CallError::Connect { .. })) => {
+                    self.channel.wait_until_open(PROBE_INTERVALS.0).await
+                }
+                _ if failures == CONFIG.1 => {
+                    tracing::warn!("the app has not answered /dapr/config, so it hosts no actors");
+                    return Types::new();
+                }
+                _ => {
+                    failures += 1;
+                    known.send_modify(|known| _ = known.get_or_insert_default());
+                }
+            }
+            host.world.sleep(PROBE_INTERVALS.0 * (1 << failures)).await;
+        }
+    }
+
+    /// Waits until nothing listens at the port of an app that `has_actors`.
+    pub(super) async fn until_closed(&self, has_actors: bool) {
+        let Some(world) =
+            self.host.upgrade().filter(|_| has_actors).map(|host| Arc::clone(&host.world))
+        else {
+            return pending().await;
+        };
+        loop {
+            world.sleep(PROBE_INTERVALS.1).await;
+            if self.channel.refuses_connections().await {
+                return;
+            }
+        }
+    }
+
+    async fn send(
+        &self,
+        host: &Host,
+        (actor_type, id): (&str, &str),
+        request: Request<'_>,
+        chain: &str,
+    ) -> Result<Reply, ActorError> {
+        let mut sent = http_request(
+            format!("/actors/{}/{}", url::segment(actor_type), url::segment(id)),
+            request,
+        )?;
+        if !matches!(request, Request::Method(_)) {
+            Trace::root(&*host.world, host.settings.sampling_rate.get())
+                .write(sent.headers_mut(), host.telemetry.exports());
+        }
+        if let Some(chain) = HeaderValue::from_str(chain).ok().filter(|it| !it.is_empty()) {
+            sent.headers_mut().insert(CHAIN_HEADER, chain);
+        }
+        let timeouts = Timeouts::stream(Duration::MAX);
+        let response = match request {
+            Request::Method(call) if call.method == NO_METHOD => {
+                self.channel.send_with(sent, timeouts).await
+            }
+            _ => self.channel.send_watched(sent, timeouts).await,
+        };
+        let response = response.map_err(|error| {
+            let cause = match error.kind() {
+                _ if !error.nothing_sent() => Cause::Unanswered,
+                Kind::Exhausted => Cause::Full,
+                _ => Cause::Moved,
+            };
+            cause.because(error.to_string())
+        });
+        let (head, content) = response?.into_parts();
+        let body =
+            body::collect(content, host.settings.max_body_bytes).await.map_err(
+                |error| {
+                    match error {
+                body::CollectError::TooLong { .. } => Cause::Failed.because(format!(
+                    "the response of the actor cannot be passed on: {error}; raise --max-body-size"
+                )),
+                body::CollectError::Broken(_) => Cause::Unanswered.because(error.to_string()),
+            }
+                },
+            )?;
+        let cancels = head.headers.contains_key("x-daprremindercancel");
+        let is_error = head.headers.contains_key(super::ERROR_HEADER)
+            && !matches!(request, Request::Method(_));
+        match (head.status, request) {
+            (StatusCode::OK, _) if !is_error => {
+                Ok(Reply { headers: from_headers(head.headers), body, cancels })
+            }
+            (StatusCode::NOT_FOUND, Request::Method(call)) => {
+                Err(Cause::Failed.because(format!("actor method not found: {}", call.method)))
+            }
+            (status, _) => {
+                let text = String::from_utf8_lossy(&body[..body.len().min(ERROR_BYTES_MAX)]);
+                Err(Cause::Failed
+                    .because(format!("error from actor service: ({}) {text}", status.as_u16())))
+            }
+        }
+    }
+}
+
+/// The request for the actor at `path`.
+fn http_request(path: String, request: Request<'_>) -> Result<http::Request<Body>, ActorError> {
+    let firing = |kind: &str, name: &str, firing: Firing<'_>| {
+        (
+            format!("{path}/method/{kind}/{}", url::segment(name)),
+            Bytes::from(serde_json::to_vec(&firing).unwrap_or_default()),
+        )
+    };
+    let (uri, content) = match request {
+        Request::Method(call) => {
+            let method: Vec<_> = call.method.split('/').map(url::segment).collect();
+            let mark = if call.query.is_empty() { "" } else { "?" };
+            (format!("{path}/method/{}{mark}{}", method.join("/"), call.query), call.body.clone())
+        }
+        Request::Reminder(name, job) => firing(
+            "remind",
+            name,
+            Firing { data: times::data(job), callback: None, due_time: "", period: "" },
+        ),
+        Request::Timer(timer) => {
+            let (job, callback) = (timer.job.as_ref(), Some(&*timer.callback));
+            let due_time =
+                job.and_then(|it| it.written.as_ref()?.due.as_deref()).unwrap_or_default();
+            firing(
+                "timer",
+                &timer.name,
+                Firing {
+                    data: job.and_then(times::data),
+                    callback,
+                    due_time,
+                    period: &timer.period,
+                },
+            )
+        }
+        Request::Deactivate { .. } => (path.clone(), Bytes::new()),
+    };
+    let method =
+        if matches!(request, Request::Deactivate { .. }) { Method::DELETE } else { Method::PUT };
+    let built = http::Request::builder()
+        .method(method)
+        .uri(uri)
+        .extension(SentOnce)
+        .body(body::full(content));
+    let mut built = built.map_err(|error| Cause::Failed.because(error.to_string()))?;
+    match request {
+        Request::Method(call) => *built.headers_mut() = to_headers(&call.headers),
+        Request::Deactivate { .. } => {}
+        _ => drop(built.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(names::JSON))),
+    }
+    Ok(built)
+}
+
+impl App for HttpApp {
+    fn call<'a>(
+        &'a self,
+        actor: (&'a str, &'a str),
+        request: Request<'a>,
+        chain: &'a str,
+    ) -> BoxFuture<'a, Result<Reply, ActorError>> {
+        Box::pin(async move {
+            let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
+            let result = self.send(&host, actor, request, chain).await;
+            metrics::asked(&host.metrics, actor.0, request, &result);
+            result
+        })
+    }
+
+    fn has_ended(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.channel.refuses_connections())
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.health.as_ref().is_none_or(|health| *health.borrow() == Health::Healthy)
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn settings_as_the_sdks_write_them() {
+    let types = |json: &str| {
+        parse::<Config<'_>>(json.as_bytes()).unwrap().types().into_values().collect::<Vec<_>>()
+    };
+    let (usual, seconds) = (TypeSettings::default(), Duration::from_secs);
+    let go = r#"{"entities":["A"],"actorIdleTimeout":"","drainOngoingCallTimeout":"","drainRebalancedActors":false}"#;
+    assert_eq!(types(go), std::slice::from_ref(&usual));
+    assert_eq!(
+        types(r#"{"Entities":["A"],"drainRebalancedActors":false}"#)[0].drain,
+        Some(Duration::ZERO)
+    );
+    let python = r#"{"entities":["A","B"],"actorIdleTimeout":"0h0m5s0ms","drainOngoingCallTimeout":"1m","reentrancy":null,
+        "entitiesConfig":[{"entities":["B","C"],"reentrancy":{"enabled":true}}]}"#;
+    let drain = Some(seconds(60));
+    assert_eq!(
+        types(python),
+        [
+            TypeSettings { idle: seconds(5), drain, depth_max: None },
+            TypeSettings { drain, depth_max: Some(32), ..usual }
+        ]
+    );
+}

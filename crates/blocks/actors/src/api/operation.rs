@@ -1,0 +1,423 @@
+//! The operations that HTTP and gRPC share.
+
+use super::{CHAIN_HEADER, codes, service::Service, times::Written};
+use crate::{ActorError, Call, Cause, Header, Ownership, Reply, Timer, tables::TYPES};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use outrigger_calls::strip_hop_by_hop;
+use outrigger_coordination::Fence;
+use outrigger_jobs::Job;
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
+use outrigger_resilience::{Class, Policy, PolicyStates};
+use outrigger_server::{
+    Component, Host,
+    errors::{Effect, Entry, Fault, catalogue, malformed},
+    names,
+    trace::Trace,
+};
+use outrigger_state::{Change, KEY_SEPARATOR, api::Scope};
+use std::{sync::Arc, time::Duration};
+use tonic::Code;
+
+/// The longest type, id, name or method, in bytes.
+const NAME_BYTES_MAX: usize = 512;
+/// How long an operation waits for the types of an app that is starting.
+const START_WAIT: Duration = Duration::from_secs(10);
+/// The headers that are not passed on between a caller and an actor.
+const OWN_HEADERS: [&str; 8] = [
+    "host",
+    "content-length",
+    "date",
+    "expect",
+    "outrigger-gateway",
+    CHAIN_HEADER,
+    names::API_TOKEN,
+    names::ADMIN_TOKEN,
+];
+
+pub(super) type Actor<'a> = (&'a str, &'a str);
+
+/// Marks the state store of its name as that of actors.
+#[derive(Debug)]
+pub struct ActorStore;
+
+impl Component for ActorStore {}
+
+/// The policy of the calls to the type of its name; with an empty name, to all other types.
+#[derive(Debug)]
+pub struct ActorPolicy {
+    policy: Policy,
+    is_by_id: bool,
+    states: Arc<PolicyStates>,
+}
+
+impl ActorPolicy {
+    /// A policy with up to `breakers` circuit breakers: one for each actor if it `is_by_id`, or else for each type.
+    #[must_use]
+    pub fn new(policy: Policy, is_by_id: bool, breakers: usize, seed: u64) -> Self {
+        Self { policy, is_by_id, states: Arc::new(PolicyStates::new(breakers).seeded(seed)) }
+    }
+}
+
+impl Component for ActorPolicy {
+    fn keep(&mut self, old: &Self) {
+        self.states = Arc::clone(&old.states);
+    }
+}
+
+pub(super) fn find(host: &Host) -> Result<&Arc<Service>, Fault> {
+    Service::of(host).ok_or_else(|| {
+        Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, "there is no store for actors")
+    })
+}
+
+pub(super) fn check_name(what: &str, name: &str) -> Result<(), Fault> {
+    let why = match name {
+        "" => "it is empty".to_owned(),
+        "." | ".." => format!("{name:?} is a path traversal sequence"),
+        _ if name.len() > NAME_BYTES_MAX => format!("it has more than {NAME_BYTES_MAX} bytes"),
+        _ => match name.chars().find(|it| it.is_control() || "/\\#?".contains(*it)) {
+            Some(found) => format!("{name:?} contains the forbidden character {found:?}"),
+            None => return Ok(()),
+        },
+    };
+    Err(Fault::new(&catalogue::BAD_REQUEST, format!("invalid {what}: {why}")))
+}
+
+pub(super) fn check_type(name: &str) -> Result<(), Fault> {
+    if name.starts_with("dapr.internal.") {
+        let message = format!(
+            "actor type {name:?} is reserved for the Dapr workflow runtime; direct actor API access is not permitted"
+        );
+        return Err(Fault::new(&codes::TYPE_RESERVED, message));
+    }
+    check_name("actorType", name)
+}
+
+fn check((actor_type, id): Actor<'_>) -> Result<(), Fault> {
+    check_type(actor_type).and_then(|()| check_name("actorId", id))
+}
+
+/// The name of a method without the segments that could lead out of its actor.
+fn clean_method(method: &str) -> Result<String, Fault> {
+    let mut segments = Vec::new();
+    for segment in method.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            name => segments.push(name),
+        }
+    }
+    check_name("method", &segments.join("_")).map(|()| segments.join("/"))
+}
+
+pub(super) fn from_headers(mut headers: HeaderMap) -> Vec<Header> {
+    strip_hop_by_hop(&mut headers);
+    let passed = headers.iter().filter(|(name, _)| !OWN_HEADERS.contains(&name.as_str()));
+    passed
+        .map(|(name, value)| Header {
+            name: name.as_str().to_owned(),
+            value: Bytes::copy_from_slice(value.as_bytes()),
+        })
+        .collect()
+}
+
+pub(super) fn to_headers(headers: &[Header]) -> HeaderMap {
+    let mut map = HeaderMap::new();
+    for Header { name, value } in headers {
+        if let (Ok(name), Ok(value)) =
+            (HeaderName::try_from(name), HeaderValue::from_maybe_shared(value.clone()))
+        {
+            drop(map.try_append(name, value));
+        }
+    }
+    map
+}
+
+/// A call as its client has sent it.
+pub(super) struct Invocation<'a> {
+    pub(super) method: &'a str,
+    pub(super) query: &'a str,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Bytes,
+    pub(super) deadline: Option<Deadline>,
+}
+
+pub(super) async fn call(
+    host: &Host,
+    trace: &Trace,
+    actor: Actor<'_>,
+    mut sent: Invocation<'_>,
+) -> Result<Reply, Fault> {
+    let (world, actors, method) =
+        (&*host.world, &find(host)?.actors, check(actor).and_then(|()| clean_method(sent.method))?);
+    let chain = sent
+        .headers
+        .get(CHAIN_HEADER)
+        .and_then(|it| it.to_str().ok())
+        .filter(|it| it.len() <= NAME_BYTES_MAX)
+        .unwrap_or_default()
+        .to_owned();
+    trace.write(&mut sent.headers, host.telemetry.exports());
+    let patience =
+        sent.deadline.map_or(host.settings.request_timeout, |it| it.remaining(world.mono()));
+    let deadline = sent.deadline.or((host.settings.call_timeout < Duration::MAX)
+        .then(|| Deadline::after(world, host.settings.call_timeout)));
+    let call = Call {
+        method,
+        query: sent.query.to_owned(),
+        headers: from_headers(sent.headers),
+        body: sent.body,
+        chain,
+        patience_ms: patience.as_millis() as u64,
+    };
+    let policy = {
+        let components = host.components.load();
+        let policies = components.of::<ActorPolicy>();
+        policies
+            .get(actor.0)
+            .or_else(|| policies.get(""))
+            .filter(|it| !it.policy.is_idle())
+            .cloned()
+    };
+    let result = match (policy.as_deref(), deadline) {
+        (None, None) => actors.call(actor, call).await,
+        (None, Some(deadline)) => {
+            let late = |_| {
+                failed(&"its deadline has passed, and it may still run")
+                    .status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
+            };
+            Box::pin(within(world, deadline, actors.call(actor, call))).await.map_err(late)?
+        }
+        (Some(ActorPolicy { policy, is_by_id, states }), _) => {
+            let state = states
+                .get(&format!("{}/{}", actor.0, if *is_by_id { actor.1 } else { "" }), policy);
+            let class = |result: &Result<Reply, ActorError>| match result
+                .as_ref()
+                .map_err(ActorError::cause)
+            {
+                Ok(_) => Class::Success,
+                Err(Cause::TooDeep) => Class::Ignored,
+                Err(_) => Class::Failure,
+            };
+            let deadline = deadline.unwrap_or_else(|| Deadline::after(world, Duration::MAX));
+            let running = outrigger_resilience::run(world, policy, &state, deadline, class, |_| {
+                actors.call(actor, call.clone())
+            });
+            Box::pin(running).await.map_err(|gave_up| failed(&gave_up))?
+        }
+    };
+    result.map_err(of_call)
+}
+
+fn failed(why: &dyn std::fmt::Display) -> Fault {
+    Fault::new(&codes::INVOKE, format!("error invoke actor method: {why}"))
+}
+
+fn of_call(error: ActorError) -> Fault {
+    match error.cause() {
+        Cause::TooDeep => Fault::new(&codes::STACK_DEPTH, error.text),
+        Cause::Full => failed(&error)
+            .status(StatusCode::SERVICE_UNAVAILABLE, Code::ResourceExhausted)
+            .retry_after(Duration::from_secs(1)),
+        Cause::Unanswered => failed(&format!("{error}; the method may have run")),
+        _ => failed(&error),
+    }
+}
+
+/// The keys of an actor in the app's store for actors.
+pub(super) fn state<'a>(
+    host: &'a Host,
+    trace: &'a Trace,
+    actor: Actor<'_>,
+) -> Result<Scope<'a>, Fault> {
+    check(actor)?;
+    let components = host.components.load();
+    let name = components.of::<ActorStore>().keys().next().map_or("statestore", String::as_str);
+    Scope::open(host, trace, name, &[actor.0, actor.1, ""].join(KEY_SEPARATOR)).map_err(|fault| {
+        let message = format!("actors have no state store: {}", fault.message());
+        Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message)
+    })
+}
+
+/// A failure of the state store, under the code of an operation on actors.
+pub(super) fn recoded(entry: &'static Entry, what: &str, fault: &Fault) -> Fault {
+    Fault::new(entry, format!("{what}: {}", fault.message())).status(fault.http(), fault.grpc())
+}
+
+/// Whether an operation of a transaction is an upsert, and not a delete.
+pub(super) fn is_upsert(operation: &str, key: &str) -> Result<bool, Fault> {
+    match operation {
+        _ if key.is_empty() => Err(malformed("an operation has no key")),
+        "upsert" | "delete" => Ok(operation == "upsert"),
+        other => Err(malformed(&format!("operation type {other} not supported"))),
+    }
+}
+
+pub(super) async fn save(
+    host: &Host,
+    scope: Scope<'_>,
+    actor: Actor<'_>,
+    changes: Vec<Change>,
+    deadline: Deadline,
+) -> Result<(), Fault> {
+    let actors = &find(host)?.actors;
+    let (space, what) = (&actors.shared.space, "error saving actor transaction state");
+    let replaced = || {
+        Fault::new(
+            &codes::STATE_SAVE,
+            format!("{what}: the actor has moved to another host, and nothing was saved"),
+        )
+    };
+    let commit = async |ownership: Ownership| {
+        let is_owned = async || {
+            let holds = async |tx: Tx| ownership.holds::<StoreFault>(&tx).await;
+            let held =
+                Box::pin(space.transact(deadline, holds)).await.map_err(TransactError::into_error);
+            held.map(|(is_owned, _)| is_owned)
+                .map_err(|fault| Fault::new(&codes::STATE_SAVE, format!("{what}: {fault}")))
+        };
+        let (fences, unchanged) = match &ownership {
+            // Another system cannot check the condition in its commit.
+            _ if !scope.is_in(space) => {
+                is_owned().await?.then(Default::default).ok_or_else(replaced)?
+            }
+            Ownership::Slot(fence) => (vec![Fence::clone(fence)], None),
+            Ownership::Claim(key, revision) => (Vec::new(), Some((key.clone(), *revision))),
+        };
+        match Box::pin(scope.apply(changes, fences, unchanged, deadline)).await {
+            Err(fault) if fault.effect() == Some(Effect::Unknown) => {
+                Err(recoded(&codes::STATE_SAVE, what, &fault).with_effect(Effect::Unknown))
+            }
+            Err(_) if is_owned().await == Ok(false) => Err(replaced()),
+            result => result.map_err(|fault| recoded(&codes::STATE_SAVE, what, &fault)),
+        }
+    };
+    let written =
+        actors.write(actor, commit, |fault| fault.effect() == Some(Effect::Unknown)).await;
+    written.map_err(|error| Fault::new(&codes::INSTANCE_MISSING, error.text))?
+}
+
+pub(super) fn of_store(entry: &'static Entry, what: &str, fault: &StoreFault) -> Fault {
+    Fault::new(entry, format!("error {what}: {fault}")).of_store(fault)
+}
+
+/// The service, if its app hosts the type or has done so. `entry` is the code for a failure of the store.
+pub(super) async fn hosting<'a>(
+    host: &'a Host,
+    actor_type: &str,
+    entry: &'static Entry,
+) -> Result<&'a Service, Fault> {
+    let service = check_type(actor_type).and_then(|()| find(host))?;
+    let (shared, mut types) = (&service.actors.shared, service.types.subscribe());
+    let is_named = |types: &Option<super::service::Types>| {
+        types.as_ref().is_some_and(|it| it.contains_key(actor_type))
+    };
+    if is_named(&types.borrow()) {
+        return Ok(service);
+    }
+    let read = async {
+        shared
+            .space
+            .snapshot(Level::Linearizable)
+            .await?
+            .get(&TYPES.key(&(shared.app.clone(), shared.stored(actor_type))))
+            .await
+    };
+    if read
+        .await
+        .map_err(|error| of_store(entry, "reading the app's actor types", &error.into()))?
+        .is_none()
+    {
+        drop(
+            within(
+                shared.world(),
+                Deadline::after(shared.world(), START_WAIT),
+                types.wait_for(Option::is_some),
+            )
+            .await,
+        );
+        if !is_named(&types.borrow()) {
+            return Err(Fault::new(
+                &codes::NOT_HOSTED,
+                "operations on actor reminders are only possible on hosted actor types",
+            ));
+        }
+    }
+    Ok(service)
+}
+
+fn planned(host: &Host, written: Written, entry: &'static Entry, what: &str) -> Result<Job, Fault> {
+    written
+        .planned(host.world.wall())
+        .map_err(|why| Fault::new(entry, format!("error creating actor {what}: {why}")).refused())
+}
+
+pub(super) async fn add_reminder(
+    host: &Host,
+    actor: Actor<'_>,
+    name: &str,
+    written: Written,
+    overwrites: Option<bool>,
+) -> Result<(), Fault> {
+    let entry = &codes::REMINDER_CREATE;
+    check(actor).and_then(|()| check_name("reminder name", name))?;
+    let (job, actors) =
+        (planned(host, written, entry, "reminder"), &hosting(host, actor.0, entry).await?.actors);
+    let is_set = actors.set_reminder(actor, name, Some(&job?), overwrites.unwrap_or(true)).await;
+    let is_set = is_set.map_err(|fault| of_store(entry, "creating actor reminder", &fault))?;
+    is_set.then_some(()).ok_or_else(|| {
+        Fault::new(&codes::REMINDER_EXISTS, format!("actor reminder already exists: {name}"))
+    })
+}
+
+pub(super) async fn reminder(host: &Host, actor: Actor<'_>, name: &str) -> Result<Job, Fault> {
+    check(actor).and_then(|()| check_name("reminder name", name))?;
+    let found =
+        hosting(host, actor.0, &codes::REMINDER_GET).await?.actors.reminder(actor, name).await;
+    let found =
+        found.map_err(|fault| of_store(&codes::REMINDER_GET, "getting actor reminder", &fault))?;
+    found.ok_or_else(|| {
+        Fault::new(&codes::REMINDER_NOT_FOUND, format!("actor reminder not found: {name}"))
+    })
+}
+
+pub(super) async fn delete_reminder(
+    host: &Host,
+    actor: Actor<'_>,
+    name: &str,
+) -> Result<(), Fault> {
+    check(actor).and_then(|()| check_name("reminder name", name))?;
+    let deleted = hosting(host, actor.0, &codes::REMINDER_DELETE)
+        .await?
+        .actors
+        .set_reminder(actor, name, None, true)
+        .await;
+    deleted
+        .map(drop)
+        .map_err(|fault| of_store(&codes::REMINDER_DELETE, "deleting actor reminder", &fault))
+}
+
+/// Starts the timer `name` with these times and this callback, or else removes it.
+pub(super) async fn set_timer(
+    host: &Host,
+    actor: Actor<'_>,
+    name: &str,
+    new: Option<(Written, String)>,
+) -> Result<(), Fault> {
+    check(actor).and_then(|()| check_name("timer name", name))?;
+    let (mut timer, mut failure) =
+        (Timer { name: name.to_owned(), ..Timer::default() }, (&codes::TIMER_DELETE, "deleting"));
+    if let Some((written, callback)) = new {
+        failure = (&codes::TIMER_CREATE, "creating");
+        timer = Timer {
+            callback,
+            period: written.period.clone(),
+            job: Some(planned(host, written, failure.0, "timer")?),
+            ..timer
+        };
+    }
+    let set = Box::pin(find(host)?.actors.set_timer(actor, timer)).await;
+    set.map_err(|error| Fault::new(failure.0, format!("error {} actor timer: {error}", failure.1)))
+}

@@ -1,0 +1,262 @@
+//! [`Service`]: the actors of one app in a runtime. It hosts them while the app is there, and connects them to the other hosts.
+
+use super::{http_app::HttpApp, stream::StreamApp};
+use crate::{
+    ActorError, Actors, App, Cause, Message, Peers, Response, TypeSettings, locked, ports::Report,
+};
+use bytes::Bytes;
+use outrigger_calls::{Health, RuntimeService};
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::Space;
+use outrigger_server::{
+    HealthWatch, Host, calls::presence::until_health, registry::forward::other_processes,
+};
+use outrigger_work::{LEASE, RETRY_DELAY};
+use prost::Message as _;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, Weak, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// How long a host has sent no heartbeat when it counts as silent.
+const SILENCE: Duration = Duration::from_secs(3);
+/// The most types of an app.
+const TYPES_MAX: usize = 256;
+
+pub(super) type Types = BTreeMap<String, TypeSettings>;
+
+pub(crate) struct Service {
+    pub(crate) actors: Actors,
+    /// Cancelled when the runtime begins to stop.
+    pub(crate) leaving: CancellationToken,
+    /// Hosting for an app with a port goes on until this is dropped.
+    attached: Mutex<Option<DropGuard>>,
+    /// Held while the app is hosted, so that one stay has ended before the next begins.
+    stay: tokio::sync::Mutex<()>,
+    /// The types that the app has last named; `None` while its first answer is awaited.
+    pub(super) types: watch::Sender<Option<Types>>,
+    /// The open streams of the app. The latest gets the callbacks.
+    pub(super) streams: watch::Sender<Vec<(Arc<StreamApp>, Types)>>,
+    health: Mutex<HealthWatch>,
+}
+
+/// The process and the app in the name of a member, and the name of its service in that process.
+pub(super) fn parts_of(member: &str) -> [&str; 3] {
+    let mut parts = member.splitn(3, ' ');
+    [(); 3].map(|()| parts.next().unwrap_or_default())
+}
+
+impl Service {
+    pub(crate) fn new(host: &Arc<Host>, space: Space) -> Arc<Self> {
+        let own =
+            host.registry.get().and_then(|view| (view.read)().into_iter().find(|node| node.own));
+        let name = format!("{:016x}", host.world.random());
+        let member = format!(
+            "{} {} {name}",
+            own.map(|node| node.instance.id).unwrap_or_default(),
+            host.app_id
+        );
+        let mut actors = Actors::new(
+            space,
+            (&host.namespace, &host.app_id),
+            (member, Arc::new(Runtimes(Arc::downgrade(host)))),
+            LEASE,
+        );
+        actors.standby = Some(host.standby.subscribe());
+        let is_asked = host.settings.app.port.is_some() && HttpApp::is_asked(host);
+        let (attached, stay, health, leaving, streams) = Default::default();
+        let service = Arc::new(Self {
+            actors,
+            leaving,
+            attached,
+            stay,
+            types: watch::Sender::new((!is_asked).then(Types::new)),
+            streams,
+            health,
+        });
+        host.directory.serve(name, Arc::downgrade(&service) as _);
+        service
+    }
+
+    pub(crate) fn of(host: &Host) -> Option<&Arc<Self>> {
+        host.part().get()
+    }
+
+    /// Hosts the actors of an app that listens.
+    pub(crate) fn start(self: &Arc<Self>, host: &Arc<Host>, health: HealthWatch) {
+        locked(&self.health).clone_from(&health);
+        let Some(app) = HttpApp::new(host, health.clone()) else { return };
+        let (this, stop) = (Arc::clone(self), self.leaving.child_token());
+        *locked(&self.attached) = Some(stop.clone().drop_guard());
+        self.actors.shared.spawn("actors", async move {
+            while let Some(types) =
+                stop.run_until_cancelled(app.until_configured(&this.types)).await
+            {
+                let (instance, has_actors) = (app.instance(), !types.is_empty());
+                this.host(
+                    (Arc::clone(&app) as _, &instance),
+                    types,
+                    &stop,
+                    app.until_closed(has_actors),
+                )
+                .await;
+            }
+        });
+    }
+
+    /// The app's process has ended.
+    pub(crate) fn detach(&self) {
+        *locked(&self.attached) = None;
+        self.actors.forget_app();
+    }
+
+    /// Hosts the actors of the app's latest stream, for as long as `app` is one of its streams.
+    pub(super) fn add_stream(self: &Arc<Self>, app: Arc<StreamApp>, types: Types) {
+        self.streams.send_modify(|all| all.push((Arc::clone(&app), types.clone())));
+        let (this, stop) = (Arc::clone(self), self.leaving.child_token());
+        self.actors.shared.spawn("actors", async move {
+            let until_latest_is = async |wanted: bool| {
+                let is_latest = |all: &Vec<(Arc<StreamApp>, Types)>| {
+                    all.last().is_some_and(|(it, _)| Arc::ptr_eq(it, &app))
+                };
+                drop(this.streams.subscribe().wait_for(|all| is_latest(all) == wanted).await);
+            };
+            let is_ready = async || {
+                until_latest_is(true).await;
+                let health = locked(&this.health).clone();
+                until_health(&health, Health::Healthy).await;
+            };
+            while stop
+                .run_until_cancelled(app.ended.run_until_cancelled(is_ready()))
+                .await
+                .flatten()
+                .is_some()
+            {
+                this.host(
+                    (Arc::clone(&app) as _, &app.instance),
+                    types.clone(),
+                    &stop,
+                    until_latest_is(false),
+                )
+                .await;
+            }
+        });
+    }
+
+    /// One stay of the app: until `stop`, until it is `gone` or unhealthy, or a call finds it away.
+    async fn host(
+        &self,
+        app: (Arc<dyn App>, &str),
+        mut types: Types,
+        stop: &CancellationToken,
+        gone: impl Future<Output = ()>,
+    ) {
+        let (world, stay, _only) =
+            (self.actors.shared.world(), stop.child_token(), self.stay.lock().await);
+        let named = types.len();
+        types = types
+            .into_iter()
+            .filter(|(name, _)| super::operation::check_type(name).is_ok())
+            .take(TYPES_MAX)
+            .collect();
+        if types.len() < named {
+            tracing::error!(
+                "{} actor types are not hosted: a name is not valid, or there are over {TYPES_MAX}",
+                named - types.len()
+            );
+        }
+        self.types.send_replace(Some(types.clone()));
+        let health = locked(&self.health).clone();
+        let watching = async {
+            tokio::select! {
+                biased;
+                () = stay.cancelled() => {}
+                () = gone => {}
+                () = until_health(&health, Health::Unhealthy) => {}
+            }
+            stay.cancel();
+        };
+        let hosting = async {
+            if !types.is_empty() {
+                tracing::info!(
+                    types = types.keys().cloned().collect::<Vec<_>>().join(", "),
+                    "the app hosts actors"
+                );
+                Box::pin(self.actors.host(app, types, stay.clone())).await;
+            }
+        };
+        tokio::join!(biased; watching, hosting);
+        stop.run_until_cancelled(world.sleep(RETRY_DELAY / 5)).await;
+    }
+
+    pub(crate) fn has_named_types(&self) -> bool {
+        self.types.borrow().is_some()
+    }
+
+    /// Whether the app's types are known, and this host has its share of each.
+    pub(crate) fn is_running(&self) -> bool {
+        let named = self.types.borrow().as_ref().map(Types::len);
+        let hostings = locked(&self.actors.hostings);
+        named.is_some_and(|count| {
+            count == 0
+                || !hostings.is_empty() && hostings.iter().all(|(_, it)| it.is_placed.load(Relaxed))
+        })
+    }
+
+    /// What this host has of each of its types, with up to `limit` actors.
+    pub(crate) fn reports(&self, limit: usize) -> Vec<(String, Report)> {
+        let hostings = locked(&self.actors.hostings).clone();
+        hostings.into_iter().map(|(of, _)| (of.name.clone(), of.report(limit))).collect()
+    }
+}
+
+impl RuntimeService for Service {
+    fn answer(self: Arc<Self>, message: Bytes) -> BoxFuture<'static, Bytes> {
+        Box::pin(async move {
+            self.actors
+                .serve(&Message::decode(message).unwrap_or_default())
+                .await
+                .encode_to_vec()
+                .into()
+        })
+    }
+}
+
+/// The other hosts, reached as the apps of their runtimes are.
+struct Runtimes(Weak<Host>);
+
+impl Peers for Runtimes {
+    fn send<'a>(
+        &'a self,
+        member: &'a str,
+        message: &'a Message,
+    ) -> BoxFuture<'a, Result<Response, ActorError>> {
+        Box::pin(async move {
+            let (host, [process, _, service]) =
+                (self.0.upgrade().ok_or_else(ActorError::moved)?, parts_of(member));
+            let answer = host
+                .directory
+                .ask(process, service, message.encode_to_vec().into())
+                .await
+                .map_err(|error| {
+                    let cause = if error.nothing_sent() { Cause::Moved } else { Cause::Unanswered };
+                    cause.because(format!("the actor's host has not answered: {error}"))
+                });
+            Response::decode(answer?).map_err(|error| Cause::Unanswered.because(error.to_string()))
+        })
+    }
+
+    fn is_silent(&self, member: &str) -> bool {
+        let (Some(host), [process, ..]) = (self.0.upgrade(), parts_of(member)) else { return true };
+        let is_own =
+            Service::of(&host).is_some_and(|own| parts_of(&own.actors.shared.member)[0] == process);
+        let other = other_processes(&host).into_iter().find(|node| node.instance.id == process);
+        !is_own
+            && other.is_none_or(|node| {
+                node.status.is_some_and(|it| it.suspected && it.silence >= SILENCE)
+            })
+    }
+}

@@ -1,0 +1,281 @@
+//! Hosting: while the app is there, this process is a member of the group of each of its types, and deactivates idle actors.
+
+use crate::{
+    Actors, locked,
+    ports::App,
+    table::ActorType,
+    tables::{ACTIVATIONS, INSTANCES, Nothing, SLOTS, Seen, TYPES},
+    turn::Wait,
+};
+use futures_util::{StreamExt, future::join_all, stream};
+use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_keyspace::{Level, Record, StoreFault, TransactError, Tx, Write};
+use outrigger_work::{Scan, Slot, planted::Bug, until_done};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::sync::Semaphore;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// The most reminders of a type that fire at once.
+const FIRING_MAX: usize = 1_024;
+/// The most idle actors of a type that are deactivated at once.
+const DEACTIVATED_AT_ONCE: usize = 64;
+/// How long the slots may take to be handed over before the group is left.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How often an instance notes that it hosts actors, and for how long its activations are kept after that.
+const SEEN: (Duration, Duration) = (Duration::from_secs(3_600), Duration::from_secs(86_400));
+
+/// How the actors of a type are run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TypeSettings {
+    /// After how long without a turn an actor is deactivated.
+    pub idle: Duration,
+    /// How long a turn may go on once its actor is to move; `None` for as long as it takes.
+    pub drain: Option<Duration>,
+    /// How deeply reentrant calls may be nested; `None` without reentrancy.
+    pub depth_max: Option<u32>,
+}
+
+impl Default for TypeSettings {
+    fn default() -> Self {
+        Self { idle: Duration::from_secs(3_600), drain: None, depth_max: None }
+    }
+}
+
+/// One stay of the app, for one type.
+pub(crate) struct Hosting {
+    pub(crate) app: Arc<dyn App>,
+    /// The name under which its activations are stored.
+    pub(crate) instance: String,
+    pub(crate) settings: TypeSettings,
+    /// Ends the stay for all types.
+    pub(crate) stop: CancellationToken,
+    pub(crate) firing: Arc<Semaphore>,
+    /// Whether it has had a slot.
+    pub(crate) is_placed: AtomicBool,
+}
+
+impl Actors {
+    /// Hosts the actors of `types` until `stop`, which is also cancelled when the app turns out to be away. `instance` names the
+    /// app's process, and stays the same when only this one restarts.
+    ///
+    /// It returns when the slots are handed over. [`Actors::drain`] waits for the turns that go on.
+    pub async fn host(
+        &self,
+        (app, instance): (Arc<dyn App>, &str),
+        types: BTreeMap<String, TypeSettings>,
+        stop: CancellationToken,
+    ) {
+        let (shared, instance) = (&self.shared, format!("{} {instance}", self.shared.app));
+        shared.doubts.fetch_add(1, Relaxed);
+        let hosting = |(name, settings): (String, TypeSettings)| {
+            let of = Arc::clone(
+                locked(&self.types)
+                    .entry(name)
+                    .or_insert_with_key(|name| ActorType::new(shared, name)),
+            );
+            self.standby.iter().for_each(|standby| of.slots.follow_standby(standby.clone()));
+            let (app, instance, stop, firing) = (
+                Arc::clone(&app),
+                instance.clone(),
+                stop.clone(),
+                Arc::new(Semaphore::new(FIRING_MAX)),
+            );
+            (
+                of,
+                Arc::new(Hosting {
+                    app,
+                    instance,
+                    settings,
+                    stop,
+                    firing,
+                    is_placed: false.into(),
+                }),
+            )
+        };
+        let hostings: Vec<_> = types.into_iter().map(hosting).collect();
+        locked(&self.hostings).clone_from(&hostings);
+        let is_new = self.is_app_new.load(Relaxed);
+        let prepare = || async {
+            self.note_instance(&instance).await?;
+            for (of, _) in &hostings {
+                of.recall(&instance, is_new).await?;
+            }
+            Ok::<_, StoreFault>(())
+        };
+        if stop
+            .run_until_cancelled(Box::pin(until_done(shared.world(), "actors", prepare)))
+            .await
+            .is_some()
+        {
+            self.is_app_new.fetch_and(!is_new, Relaxed);
+            let noting = async {
+                loop {
+                    shared.world().sleep(SEEN.0).await;
+                    until_done(shared.world(), "actors", || self.note_instance(&instance)).await;
+                }
+            };
+            let members: Vec<_> =
+                hostings.iter().map(|(of, hosting)| of.be_member(hosting)).collect();
+            tokio::select! {
+                biased;
+                _ = join_all(members) => {}
+                _ = join_all(hostings.iter().map(|(of, _)| of.slots.show_standby())) => {}
+                () = Box::pin(noting) => {}
+            }
+        }
+        locked(&self.hostings).clear();
+    }
+
+    /// Notes that the app's process has ended, so that the next one has no actor in memory.
+    pub fn forget_app(&self) {
+        self.is_app_new.store(true, Relaxed);
+    }
+
+    /// Waits up to `grace` for turns and deactivations, once hosting has been stopped.
+    pub async fn drain(&self, grace: Duration) {
+        self.shared.tasks.finish(self.shared.world(), grace).await;
+    }
+
+    /// Notes that `instance` hosts actors, and deletes the activations of those that have not for long.
+    async fn note_instance(&self, instance: &str) -> Result<(), StoreFault> {
+        let (space, now) = (&self.shared.space, self.shared.space.now());
+        let mut gone = Scan::new(
+            &*space.snapshot(Level::Linearizable).await?,
+            &INSTANCES,
+            INSTANCES.range(&()),
+        )
+        .rows()
+        .await?;
+        gone.retain(|row| Wall(row.value.at_ms).plus(SEEN.1) < now && row.key.0 != instance);
+        let body = async |tx: Tx| {
+            for row in gone.iter().take(100) {
+                if tx.get_raw(&row.stored_key).await?.is_some_and(|it| it.revision == row.revision)
+                {
+                    tx.write(Write::DeleteRange { range: ACTIVATIONS.range(&row.key) });
+                    tx.delete(&INSTANCES, &row.key);
+                }
+            }
+            tx.put(&INSTANCES, &(instance.to_owned(),), &Seen { at_ms: now.0 }, None);
+            tx.making_room();
+            Ok(())
+        };
+        space
+            .transact(self.shared.deadline(), body)
+            .await
+            .map(drop)
+            .map_err(TransactError::into_error)
+    }
+}
+
+impl ActorType {
+    /// Stores that the app hosts this type, and learns which actors `instance` may have in memory: none if it `is_new`.
+    async fn recall(self: &Arc<Self>, instance: &str, is_new: bool) -> Result<(), StoreFault> {
+        let (space, range) =
+            (&self.shared.space, ACTIVATIONS.range(&(instance.to_owned(), self.stored.clone())));
+        let key = TYPES.key(&(self.shared.app.clone(), self.stored.clone()));
+        let mut writes =
+            vec![Write::Put { key, value: Nothing {}.encode_record(), expires_at: None }];
+        if is_new {
+            writes.push(Write::DeleteRange { range: range.clone() });
+            (0..SLOTS).for_each(|slot| {
+                self.partition(slot).actors.retain(|_, actor| actor.busy.is_some())
+            });
+        }
+        space.write_making_room(writes).await?;
+        let (snapshot, now) = (space.snapshot(Level::Linearizable).await?, self.world().mono());
+        let mut rows = Scan::new(&*snapshot, &ACTIVATIONS, range);
+        while let Some(row) = rows.next().await?.filter(|_| !Bug::ForgetActivations.is_planted()) {
+            self.visit(&row.key.2).with(|actor| {
+                (actor.is_known, actor.used_at, actor.cut_off_at) = (true, now, Some(now))
+            });
+        }
+        Ok(())
+    }
+
+    /// Owns slots until the hosting stops, unless another version of the app is to have them.
+    async fn be_member(self: &Arc<Self>, hosting: &Arc<Hosting>) {
+        let Hosting { stop, is_placed, settings, .. } = &**hosting;
+        while !stop.is_cancelled() {
+            is_placed.fetch_or(self.slots.is_on_standby(), Relaxed);
+            let Some(()) = stop.run_until_cancelled(Box::pin(self.slots.until_needed())).await
+            else {
+                return;
+            };
+            let (leave, handovers) = (stop.child_token(), TaskTracker::new());
+            let left = async {
+                stop.run_until_cancelled(Box::pin(self.slots.until_relieved())).await;
+                leave.cancel();
+                handovers.close();
+                within(
+                    self.world(),
+                    Deadline::after(self.world(), LEAVE_TIMEOUT),
+                    handovers.wait(),
+                )
+                .await
+                .unwrap_or_default();
+            };
+            let own = |slot: Slot| {
+                let (this, hosting, leave, handover) =
+                    (Arc::clone(self), Arc::clone(hosting), leave.clone(), handovers.token());
+                async move {
+                    Box::pin(this.own(&slot, hosting, &leave)).await;
+                    drop(handover);
+                    slot.draining.cancelled().await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = Box::pin(self.slots.run(left, own)) => {}
+                never = Box::pin(self.deactivate_idle(settings.idle)) => match never {},
+            }
+        }
+    }
+
+    /// Deactivates the actors of the owned slots that have had no turn for `idle`, at most a twentieth of that time late.
+    async fn deactivate_idle(self: &Arc<Self>, idle: Duration) -> Infallible {
+        let (world, mut pause) = (self.world(), idle);
+        loop {
+            world.sleep(pause.max(idle / 20).max(Duration::from_millis(10))).await;
+            let (now, mut due) = (world.mono(), Vec::new());
+            pause = idle;
+            for tenure in (0..SLOTS).filter_map(|slot| self.tenure(slot)) {
+                due.extend(self.select(tenure.slot.number, |id, actor| {
+                    let left = actor.busy.is_none().then(|| actor.used_at.plus(idle).since(now))?;
+                    pause = if left.is_zero() { pause } else { pause.min(left) };
+                    (left.is_zero() && tenure.inherited(id).is_none())
+                        .then(|| (Arc::clone(id), Arc::clone(&tenure)))
+                }));
+            }
+            let deactivate = |(id, tenure): (Arc<str>, _)| async move {
+                let visit = self.visit(&id);
+                if visit.with(|actor| actor.busy().visitors == 1 && actor.used_at.plus(idle) <= now)
+                    && let Ok(turn) = visit
+                        .enter(tenure, ("its deactivation".to_owned(), ""), Wait::WhileOwned)
+                        .await
+                {
+                    // In a task, so that the end of the hosting does not cut it off.
+                    let done = CancellationToken::new();
+                    let ends = done.clone().drop_guard();
+                    self.shared.spawn("idle actor", async move {
+                        turn.visit.with(|actor| actor.timers.clear());
+                        if turn.visit.with(|actor| actor.is_known) {
+                            turn.deactivate(false).await;
+                        }
+                        drop(ends);
+                    });
+                    done.cancelled().await;
+                }
+            };
+            stream::iter(due).for_each_concurrent(DEACTIVATED_AT_ONCE, deactivate).await;
+            pause = pause.saturating_sub(world.mono().since(now));
+        }
+    }
+}

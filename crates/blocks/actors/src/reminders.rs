@@ -1,0 +1,272 @@
+//! Reminders: jobs of an actor. The owner of its slot fires each as a turn, and records the result before that turn ends.
+
+use crate::{
+    Actors, locked,
+    ports::{Cause, Request},
+    table::ActorType,
+    tables::{DUE, DueKey, FAILING, Nothing, REMINDERS, slot_of},
+    tenure::Tenure,
+    turn::{Turn, Wait},
+};
+use outrigger_jobs::{CallFailure, Job, LastCall};
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
+use outrigger_work::{Limit, RETRY_DELAY, Scan, TimeUnit, Timers, until_done};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::sync::Notify;
+
+/// How many due reminders are read at once.
+const DUE_AT_ONCE: Limit = Limit { rows: 64, bytes: 1 << 20 };
+/// The size of a page of reminders.
+const PAGE: Limit = Limit { rows: 10_000, bytes: 16 << 20 };
+/// How long the last failure of a reminder is kept.
+const FAILURE_KEPT: Duration = Duration::from_secs(86_400);
+
+type Key = (String, String, String);
+type Step<T> = Result<T, TransactError<StoreFault>>;
+
+/// A stored reminder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reminder {
+    /// The id of its actor.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Its times, data and last result.
+    pub job: Job,
+}
+
+fn due_key((actor_type, id, name): &Key, job: &Job) -> DueKey {
+    (actor_type.clone(), slot_of(id), job.next_ms, id.clone(), name.clone())
+}
+
+/// Replaces the reminder `old` with `new`.
+fn replace(tx: &Tx, key: &Key, old: Option<&Job>, new: Option<&Job>) {
+    old.into_iter().for_each(|old| tx.delete(&DUE, &due_key(key, old)));
+    if let Some(new) = new {
+        tx.put(&REMINDERS, key, new, None);
+        tx.put(&DUE, &due_key(key, new), &Nothing {}, None);
+    } else {
+        tx.delete(&REMINDERS, key);
+        tx.making_room();
+    }
+}
+
+/// The reminder `key` with its revision, if it is still due as `due` says.
+async fn read_due(tx: Tx, key: &Key, due: &DueKey) -> Step<Option<(Job, u64)>> {
+    let found = tx.get_raw(&REMINDERS.key(key)).await?;
+    let found = found.and_then(|it| Some((REMINDERS.decode(it.bytes).ok()?, it.revision)));
+    let found = found.filter(|(job, _)| job.next_ms == due.2);
+    if found.is_none() && tx.get(&DUE, due).await?.is_some() {
+        tracing::error!(actor_type = key.0, id = key.1, reminder = key.2, "a reminder is damaged");
+        tx.delete(&DUE, due);
+    }
+    Ok(found)
+}
+
+impl Actors {
+    /// Stores a reminder, or removes it if there is no `job`. Returns `false` if one exists and is not to be overwritten.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn set_reminder(
+        &self,
+        (actor_type, id): (&str, &str),
+        name: &str,
+        job: Option<&Job>,
+        overwrites: bool,
+    ) -> Result<bool, StoreFault> {
+        let key = &(self.shared.stored(actor_type), id.to_owned(), name.to_owned());
+        let body = async |tx: Tx| {
+            let old = tx.get(&REMINDERS, key).await?.map(|(old, _)| old);
+            let is_set = old.is_none() || overwrites;
+            if is_set {
+                replace(&tx, key, old.as_ref(), job);
+                tx.delete(&FAILING, key);
+            }
+            Step::Ok(is_set)
+        };
+        Ok(self
+            .shared
+            .space
+            .transact(self.shared.deadline(), body)
+            .await
+            .map_err(TransactError::into_error)?
+            .0)
+    }
+
+    /// The reminder of this name.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn reminder(
+        &self,
+        (actor_type, id): (&str, &str),
+        name: &str,
+    ) -> Result<Option<Job>, StoreFault> {
+        let key = REMINDERS.key(&(self.shared.stored(actor_type), id.to_owned(), name.to_owned()));
+        let found = self.shared.space.snapshot(Level::Linearizable).await?.get(&key).await?;
+        Ok(found.map(|it| REMINDERS.decode(it.bytes)).transpose()?)
+    }
+
+    /// A page of the reminders of a type or of one actor, which follows the id and name `after`; and whether there are more.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn reminders(
+        &self,
+        actor_type: &str,
+        id: Option<&str>,
+        after: Option<(&str, &str)>,
+    ) -> Result<(Vec<Reminder>, bool), StoreFault> {
+        let stored = self.shared.stored(actor_type);
+        let mut range = id.map_or_else(
+            || REMINDERS.range(&(stored.clone(),)),
+            |id| REMINDERS.range(&(stored.clone(), id.to_owned())),
+        );
+        if let Some(key) = after
+            .map(|(id, name)| REMINDERS.key(&(stored, id.to_owned(), name.to_owned())))
+            .filter(|it| range.contains(it))
+        {
+            range = range.after(&key);
+        }
+        let snapshot = self.shared.space.snapshot(Level::Linearizable).await?;
+        let mut scan = Scan::new(&*snapshot, &REMINDERS, range).limit(PAGE);
+        let rows = scan.rows().await?.into_iter();
+        Ok((
+            rows.map(|row| Reminder { id: row.key.1, name: row.key.2, job: row.value }).collect(),
+            scan.has_more(),
+        ))
+    }
+}
+
+impl ActorType {
+    /// Fires the reminders of a slot as they become due, one at a time for each actor.
+    pub(crate) async fn fire_reminders(self: &Arc<Self>, tenure: &Arc<Tenure>) {
+        let mut timers = Timers::new(
+            &self.shared.space,
+            &DUE,
+            &(self.stored.clone(), tenure.slot.number),
+            TimeUnit::Millis,
+        );
+        let firing = Arc::new((Mutex::new(BTreeSet::<String>::new()), Notify::new()));
+        let is_busy = |key: &DueKey| locked(&firing.0).contains(&key.3);
+        loop {
+            // Not interrupted, so that a slow store cannot keep it from ending.
+            let mut due = timers.due_now(DUE_AT_ONCE, is_busy).await;
+            if due.is_empty() {
+                tokio::select! {
+                    biased;
+                    () = firing.1.notified() => {}
+                    rows = timers.due(DUE_AT_ONCE, is_busy) => due = rows,
+                }
+            }
+            for key in due.into_iter().map(|row| row.key) {
+                if !locked(&firing.0).insert(key.3.clone()) {
+                    continue;
+                }
+                let place = Arc::clone(&tenure.hosting.firing).acquire_owned().await;
+                let (this, tenure, firing) =
+                    (Arc::clone(self), Arc::clone(tenure), Arc::clone(&firing));
+                self.shared.spawn("actor reminder", async move {
+                    let entering = this.visit(&key.3).enter(
+                        tenure,
+                        (format!("the reminder {}", key.4), ""),
+                        Wait::WhileOwned,
+                    );
+                    if let Ok(turn) = entering.await
+                        && !this.fire(turn, &key).await
+                    {
+                        this.world().sleep(RETRY_DELAY).await;
+                    }
+                    drop(place);
+                    locked(&firing.0).remove(&key.3);
+                    firing.1.notify_one();
+                });
+            }
+        }
+    }
+
+    /// Fires a reminder if it is still due. Returns `false` if the app was not asked although it should have been.
+    async fn fire(&self, turn: Turn, due: &DueKey) -> bool {
+        let key = &(due.0.clone(), due.3.clone(), due.4.clone());
+        let (job, revision) = match self.as_owner(&turn, |tx| read_due(tx, key, due)).await {
+            Some(Some(found)) => found,
+            owned => return owned.is_some(),
+        };
+        let started = self.world().wall();
+        let result = if job.has_expired(started.0) {
+            None
+        } else {
+            Some(turn.run(Request::Reminder(&key.2, &job)).await)
+        };
+        let now = self.world().wall();
+        let (next, failure) = match result {
+            Some(Err(error)) if matches!(error.cause(), Cause::Moved | Cause::Full) => {
+                return false;
+            }
+            Some(Err(error)) => {
+                let result = Err(CallFailure::Failed(error.text));
+                (job.clone().after_attempt(&result, (started, now)), job.last_call(&result, now))
+            }
+            Some(Ok(reply)) if !reply.cancels => {
+                (job.clone().after_attempt(&Ok(()), (started, now)), None)
+            }
+            _ => (None, None),
+        };
+        if let Some(LastCall { failed_in_a_row: failures, failure: error, .. }) =
+            failure.as_ref().filter(|it| it.failed_in_a_row.is_power_of_two())
+        {
+            tracing::warn!(
+                actor_type = self.name,
+                id = key.1,
+                reminder = key.2,
+                failures,
+                error,
+                "a reminder of an actor has failed"
+            );
+        }
+        let record = async |tx: Tx| {
+            // The actor may have replaced it during the turn.
+            if tx.get_raw(&REMINDERS.key(key)).await?.is_some_and(|it| it.revision == revision) {
+                replace(&tx, key, Some(&job), next.as_ref());
+                tx.making_room();
+                match &failure {
+                    Some(last) => {
+                        tx.put(&FAILING, key, last, Some(Wall(last.ended_ms).plus(FAILURE_KEPT)))
+                    }
+                    None if job.last.as_ref().is_some_and(|it| it.failure.is_some()) => {
+                        tx.delete(&FAILING, key)
+                    }
+                    None => {}
+                }
+            }
+            Ok(())
+        };
+        self.as_owner(&turn, record).await.is_some()
+    }
+
+    /// Runs a transaction for the actor of `turn` until it succeeds; `None` once that is no longer owned here.
+    async fn as_owner<T, F: Future<Output = Step<T>>>(
+        &self,
+        turn: &Turn,
+        body: impl Fn(Tx) -> F,
+    ) -> Option<T> {
+        let body = &body;
+        let attempt = || async {
+            let (ownership, _stays) = turn.tenure.ownership(&turn.visit.id).await;
+            let ownership = &ownership;
+            let owned = |tx: Tx| async move {
+                if ownership.holds(&tx).await? { body(tx).await.map(Some) } else { Ok(None) }
+            };
+            Box::pin(self.shared.space.transact(self.shared.deadline(), owned))
+                .await
+                .map_err(TransactError::into_error)
+        };
+        until_done(self.world(), &self.stored, attempt).await.0
+    }
+}

@@ -1,0 +1,265 @@
+//! [`Actors`], and the way of a message to the owner of its actor.
+//!
+//! A message is sent again only if its host has said, or it is certain, that the app has not seen it.
+
+use crate::{
+    hosting::Hosting,
+    locked,
+    ports::{ActorError, Call, Cause, Message, Order, Peers, Reply, Report, Response, Timer},
+    table::{ActorType, Shared},
+    tables::slot_of,
+};
+use outrigger_coordination::GroupStatus;
+use outrigger_kernel::Mono;
+use outrigger_keyspace::{Space, StoreFault};
+use outrigger_server::storage_name;
+use outrigger_work::{Drain, Slots};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex, atomic::AtomicBool},
+    time::Duration,
+};
+use tokio::sync::watch;
+
+/// How long a message waits for a host: if its type has never had one, and otherwise.
+const HOST_WAITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(30));
+/// The first and the longest pause before a message is sent again.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+/// For how long the owners of the slots are relied on.
+const FRESH_FOR: Duration = Duration::from_secs(1);
+/// The most types whose owners are kept.
+const PLACEMENTS_MAX: usize = 1_000;
+
+/// The actors as one app sees them: all of its namespace can be called, and some may be hosted.
+pub struct Actors {
+    pub(crate) shared: Arc<Shared>,
+    peers: Arc<dyn Peers>,
+    placements: Mutex<BTreeMap<String, Arc<Placement>>>,
+    /// Every type that has been hosted here.
+    pub(crate) types: Mutex<BTreeMap<String, Arc<ActorType>>>,
+    /// Those that are hosted now.
+    pub(crate) hostings: Mutex<Vec<(Arc<ActorType>, Arc<Hosting>)>>,
+    pub(crate) is_app_new: AtomicBool,
+    pub(crate) standby: Option<watch::Receiver<bool>>,
+}
+
+/// The group of a type, and its status when that was last read.
+struct Placement {
+    slots: Slots,
+    known: tokio::sync::Mutex<Option<(Mono, Arc<Owners>)>>,
+}
+
+struct Owners {
+    status: GroupStatus,
+    by_slot: BTreeMap<u32, String>,
+}
+
+impl Actors {
+    /// The actors in `space`, for the app with this namespace and id. `member` is the name by which `peers` reach this host. After
+    /// `lease` without a sign of it, others take over its actors.
+    #[must_use]
+    pub fn new(
+        space: Space,
+        (namespace, app): (&str, &str),
+        (member, peers): (String, Arc<dyn Peers>),
+        lease: Duration,
+    ) -> Self {
+        let (app, namespace) = (storage_name(namespace, app), namespace.to_owned());
+        let shared = Arc::new(Shared {
+            space,
+            namespace,
+            app,
+            member,
+            lease,
+            doubts: 0.into(),
+            tasks: Drain::default(),
+        });
+        let (placements, types, hostings, is_app_new) = Default::default();
+        Self { shared, peers, placements, types, hostings, is_app_new, standby: None }
+    }
+
+    /// Calls a method of the actor with this type and id, wherever it is.
+    ///
+    /// # Errors
+    /// See [`Cause`]. After [`Cause::Unanswered`] the method may have run.
+    pub async fn call(&self, actor: (&str, &str), call: Call) -> Result<Reply, ActorError> {
+        Ok(self.route(&message(actor, Order::Call(call))).await?.reply)
+    }
+
+    /// Starts, replaces or removes a timer of an actor, wherever it is.
+    ///
+    /// # Errors
+    /// See [`Cause`].
+    pub async fn set_timer(&self, actor: (&str, &str), timer: Timer) -> Result<(), ActorError> {
+        self.route(&message(actor, Order::Timer(Box::new(timer)))).await.map(drop)
+    }
+
+    /// Answers the message of a host.
+    pub async fn serve(&self, Message { actor_type, id, order }: &Message) -> Response {
+        let mut response = Response::default();
+        let done = match (self.hosted(actor_type), order) {
+            (Some(of), Some(Order::Call(call))) => {
+                of.call(id, call).await.map(|reply| response.reply = reply)
+            }
+            (Some(of), Some(Order::Timer(timer))) => of.set_timer(id, timer),
+            (Some(of), Some(Order::Report(limit))) => {
+                response.report = of.report(*limit as usize);
+                Ok(())
+            }
+            _ => Err(ActorError::moved()),
+        };
+        Response { error: done.err(), ..response }
+    }
+
+    pub(crate) fn hosted(&self, actor_type: &str) -> Option<Arc<ActorType>> {
+        locked(&self.types).get(actor_type).cloned()
+    }
+
+    /// The members of a type's group, and the owners of its slots.
+    pub(crate) async fn group(&self, actor_type: &str) -> Result<GroupStatus, StoreFault> {
+        Ok(self.owners(actor_type, Some(self.shared.world().mono())).await?.status.clone())
+    }
+
+    /// What `member` has of a type, with up to `limit` actors.
+    pub(crate) async fn report(
+        &self,
+        actor_type: &str,
+        member: &str,
+        limit: u32,
+    ) -> Result<Report, ActorError> {
+        Ok(self.send(member, &message((actor_type, ""), Order::Report(limit))).await?.report)
+    }
+
+    async fn route(&self, message: &Message) -> Result<Response, ActorError> {
+        let (world, slot) = (self.shared.world(), slot_of(&message.id));
+        let (mut pause, mut failed) = (PAUSES.0, None::<(Mono, Mono)>);
+        loop {
+            let (began, mut wait) = (world.mono(), HOST_WAITS.1);
+            let result =
+                if self.hosted(&message.actor_type).is_some_and(|of| of.tenure(slot).is_some()) {
+                    self.send(&self.shared.member, message).await
+                } else {
+                    Box::pin(self.send_to_owner(message, failed.map(|(_, last)| last), &mut wait))
+                        .await
+                };
+            let result = match result {
+                Err(error) if error.cause() == Cause::Claimed => {
+                    Box::pin(self.send(&error.text, message)).await
+                }
+                result => result,
+            };
+            let error = match result {
+                Err(error) if matches!(error.cause(), Cause::Moved | Cause::Claimed) => error,
+                result => return result,
+            };
+            // A message that has waited in a queue for long starts over.
+            let now = world.mono();
+            let first = failed
+                .filter(|_| now.since(began) < HOST_WAITS.0 || error != ActorError::moved())
+                .map_or(now, |(first, _)| first);
+            if now.since(first) >= wait {
+                return Err(Cause::Moved.because(format!(
+                    "did not find address for actor '{}/{}': {error}",
+                    message.actor_type, message.id
+                )));
+            }
+            failed = Some((first, now));
+            world.sleep(pause).await;
+            pause = (pause * 2).min(PAUSES.1);
+        }
+    }
+
+    /// Sends a message to the owner as read after `since`. It shortens `wait` if no host is to be expected.
+    async fn send_to_owner(
+        &self,
+        message: &Message,
+        since: Option<Mono>,
+        wait: &mut Duration,
+    ) -> Result<Response, ActorError> {
+        let (world, actor_type) = (self.shared.world(), &message.actor_type);
+        let owners = self.owners(actor_type, since).await.map_err(ActorError::of_store)?;
+        let Some(member) = owners.by_slot.get(&slot_of(&message.id)) else {
+            if owners.status.slots.is_empty() {
+                *wait = HOST_WAITS.0;
+            }
+            return Err(Cause::Moved.because(
+                "no running app of this namespace hosts the type; see outrigger actor list",
+            ));
+        };
+        // A host that has vanished closes no connection. One that has only left the group still finishes its turns.
+        let vanished = async {
+            let is_gone =
+                |owners: Arc<Owners>| owners.status.members.iter().all(|it| it.name != *member);
+            loop {
+                world.sleep(self.shared.lease / 8).await;
+                if *member != self.shared.member
+                    && self.peers.is_silent(member)
+                    && self.owners(actor_type, None).await.is_ok_and(is_gone)
+                {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            response = self.send(member, message) => response,
+            () = vanished => Err(Cause::Unanswered.because("the actor's host has fallen silent")),
+        }
+    }
+
+    async fn send(&self, member: &str, message: &Message) -> Result<Response, ActorError> {
+        let mut response = if member == self.shared.member {
+            self.serve(message).await
+        } else {
+            self.peers.send(member, message).await?
+        };
+        response.error.take().map_or(Ok(response), Err)
+    }
+
+    /// The owners as read lately, and not before `since`. Callers that come together share a read.
+    async fn owners(
+        &self,
+        actor_type: &str,
+        since: Option<Mono>,
+    ) -> Result<Arc<Owners>, StoreFault> {
+        let (world, placement) = (self.shared.world(), self.placement(actor_type));
+        let asked = world.mono();
+        let mut known = placement.known.lock().await;
+        if let Some((_, owners)) =
+            known.as_ref().filter(|(at, _)| asked.since(*at) < FRESH_FOR && Some(*at) >= since)
+        {
+            return Ok(Arc::clone(owners));
+        } else if world.mono().since(asked) > HOST_WAITS.0 {
+            return Err(StoreFault::Elapsed);
+        }
+        let (at, status) = (world.mono(), placement.slots.status().await?);
+        let by_slot =
+            status.slots.iter().filter_map(|it| Some((it.slot.slot, it.member.clone()?))).collect();
+        Ok(Arc::clone(&known.insert((at, Arc::new(Owners { status, by_slot }))).1))
+    }
+
+    fn placement(&self, actor_type: &str) -> Arc<Placement> {
+        let mut all = locked(&self.placements);
+        if let Some(known) = all.get(actor_type) {
+            return Arc::clone(known);
+        } else if all.len() >= PLACEMENTS_MAX {
+            all.clear();
+        }
+        let new = Arc::new(Placement {
+            slots: self.shared.slots(actor_type),
+            known: tokio::sync::Mutex::default(),
+        });
+        Arc::clone(all.entry(actor_type.to_owned()).or_insert(new))
+    }
+}
+
+fn message((actor_type, id): (&str, &str), order: Order) -> Message {
+    Message { actor_type: actor_type.to_owned(), id: id.to_owned(), order: Some(order) }
+}
+
+impl fmt::Debug for Actors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Actors({})", self.shared.member)
+    }
+}

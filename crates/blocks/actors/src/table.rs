@@ -1,0 +1,230 @@
+//! The actors of one type in this process. An actor has an entry while the app may have it in memory, while it has timers, and while
+//! it is [visited](Visit).
+
+use crate::{
+    locked,
+    ports::{Activation, Report},
+    tables::{SLOTS, STORE, slot_of},
+    tenure::Tenure,
+    turn::OpenTurn,
+};
+use outrigger_kernel::{Deadline, Mono, World};
+use outrigger_keyspace::Space;
+use outrigger_server::storage_name;
+use outrigger_work::{Drain, Slots};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, atomic::AtomicU32},
+    time::Duration,
+};
+use tokio_util::sync::DropGuard;
+
+/// The timeout of a transaction.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What all types of an app share.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) space: Space,
+    pub(crate) namespace: String,
+    /// The storage name of the app.
+    pub(crate) app: String,
+    /// The name of this host in the groups.
+    pub(crate) member: String,
+    pub(crate) lease: Duration,
+    /// Grows whenever the app may have restarted.
+    pub(crate) doubts: AtomicU32,
+    pub(crate) tasks: Drain,
+}
+
+impl Shared {
+    pub(crate) fn world(&self) -> &dyn World {
+        &**self.space.world()
+    }
+
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::after(self.world(), TIMEOUT)
+    }
+
+    /// The name under which a type is stored.
+    pub(crate) fn stored(&self, actor_type: &str) -> String {
+        storage_name(&self.namespace, actor_type)
+    }
+
+    pub(crate) fn slots(&self, actor_type: &str) -> Slots {
+        Slots::new(&self.space, STORE, &self.stored(actor_type), SLOTS)
+            .with_member(&self.member)
+            .with_lease(self.lease)
+    }
+
+    /// Spawns a task that a stop waits for.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.tasks.spawn(self.world(), name, Box::pin(work));
+    }
+}
+
+/// A type that this process has hosted.
+pub(crate) struct ActorType {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) name: String,
+    pub(crate) stored: String,
+    pub(crate) slots: Slots,
+    partitions: Vec<Mutex<Partition>>,
+}
+
+/// The actors of one slot.
+#[derive(Default)]
+pub(crate) struct Partition {
+    /// The latest ownership of the slot, which may be closed.
+    pub(crate) tenure: Option<Arc<Tenure>>,
+    pub(crate) actors: BTreeMap<Arc<str>, Actor>,
+}
+
+#[derive(Default)]
+pub(crate) struct Actor {
+    /// Whether the app may have it in memory. Its activation is stored then.
+    pub(crate) is_known: bool,
+    /// The ownership under which it was activated and writes.
+    pub(crate) tenure: Option<Arc<Tenure>>,
+    /// Whether what the app has cached may differ from the store.
+    pub(crate) is_stale: bool,
+    /// [`Shared::doubts`] when the app last showed that it has the actor.
+    pub(crate) confirmed: Option<u32>,
+    pub(crate) used_at: Mono,
+    /// When a turn may have ended while its handler went on.
+    pub(crate) cut_off_at: Option<Mono>,
+    pub(crate) busy: Option<Box<Busy>>,
+    /// Each with a number that tells it from earlier ones of its name. It runs until its guard is dropped.
+    pub(crate) timers: BTreeMap<String, (u64, DropGuard)>,
+}
+
+/// What an actor has only while it is visited.
+#[derive(Default)]
+pub(crate) struct Busy {
+    pub(crate) visitors: u32,
+    /// How many of them wait for a turn.
+    pub(crate) waiting: u32,
+    pub(crate) turn: Option<OpenTurn>,
+    pub(crate) turn_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Held by a write for as long as it may take effect.
+    pub(crate) write_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Actor {
+    pub(crate) fn busy(&mut self) -> &mut Busy {
+        self.busy.get_or_insert_default()
+    }
+
+    pub(crate) fn turn(&self) -> Option<&OpenTurn> {
+        self.busy.as_ref()?.turn.as_ref()
+    }
+
+    pub(crate) fn is_of(&self, tenure: &Arc<Tenure>) -> bool {
+        self.tenure.as_ref().is_some_and(|own| Arc::ptr_eq(own, tenure))
+    }
+}
+
+/// Keeps the entry of an actor.
+pub(crate) struct Visit {
+    pub(crate) of: Arc<ActorType>,
+    pub(crate) slot: u32,
+    pub(crate) id: Arc<str>,
+}
+
+impl Visit {
+    pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Actor) -> T) -> T {
+        change(self.of.partition(self.slot).actors.entry(Arc::clone(&self.id)).or_default())
+    }
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        let mut partition = self.of.partition(self.slot);
+        let Some(actor) = partition.actors.get_mut(&self.id) else { return };
+        actor.busy().visitors -= 1;
+        if actor.busy.take_if(|it| it.visitors == 0).is_some()
+            && !actor.is_known
+            && actor.timers.is_empty()
+        {
+            partition.actors.remove(&self.id);
+        }
+    }
+}
+
+impl ActorType {
+    pub(crate) fn new(shared: &Arc<Shared>, name: &str) -> Arc<Self> {
+        Arc::new(Self {
+            shared: Arc::clone(shared),
+            name: name.to_owned(),
+            stored: shared.stored(name),
+            slots: shared.slots(name),
+            partitions: (0..SLOTS).map(|_| Mutex::default()).collect(),
+        })
+    }
+
+    pub(crate) fn world(&self) -> &dyn World {
+        self.shared.world()
+    }
+
+    pub(crate) fn partition(&self, slot: u32) -> MutexGuard<'_, Partition> {
+        locked(&self.partitions[slot as usize])
+    }
+
+    /// The ownership of a slot, while it starts turns.
+    pub(crate) fn tenure(&self, slot: u32) -> Option<Arc<Tenure>> {
+        self.partition(slot).tenure.clone().filter(|it| !it.closed.is_cancelled())
+    }
+
+    pub(crate) fn visit(self: &Arc<Self>, id: &str) -> Visit {
+        let visit = Visit { of: Arc::clone(self), slot: slot_of(id), id: id.into() };
+        visit.with(|actor| actor.busy().visitors += 1);
+        visit
+    }
+
+    /// What `select` makes of the actors of a slot.
+    pub(crate) fn select<T>(
+        &self,
+        slot: u32,
+        mut select: impl FnMut(&Arc<str>, &Actor) -> Option<T>,
+    ) -> Vec<T> {
+        self.partition(slot).actors.iter().filter_map(|(id, actor)| select(id, actor)).collect()
+    }
+
+    /// Counts the active actors, and describes up to `limit` of them: those with the longest turns first.
+    pub(crate) fn report(&self, limit: usize) -> Report {
+        let (mut report, mut idle, now) = (Report::default(), Vec::new(), self.world().mono());
+        for partition in &self.partitions {
+            for (id, actor) in &locked(partition).actors {
+                let (waiting, timers) =
+                    (actor.busy.as_ref().map_or(0, |it| it.waiting), actor.timers.len() as u32);
+                report.waiting += waiting;
+                report.timers += timers;
+                report.active += u32::from(actor.tenure.is_some());
+                let described = |turn: &str, since| Activation {
+                    id: (**id).to_owned(),
+                    turn: turn.to_owned(),
+                    for_ms: now.since(since).as_millis() as u64,
+                    waiting,
+                    timers,
+                };
+                match actor.turn() {
+                    Some(turn) if limit > 0 => {
+                        report.actors.push(described(&turn.what, turn.since))
+                    }
+                    None if actor.tenure.is_some() && idle.len() < limit => {
+                        idle.push(described("", actor.used_at))
+                    }
+                    _ => {}
+                }
+            }
+        }
+        report.actors.sort_by_key(|it| std::cmp::Reverse(it.for_ms));
+        report.actors.extend(idle);
+        report.actors.truncate(limit);
+        report
+    }
+}

@@ -1,0 +1,340 @@
+//! One host on the memory engine, with a simulated clock. Several hosts are in the simulations.
+
+#![cfg(test)]
+
+use crate::{
+    ActorError, Actors, App, Call, Cause, Message, Peers, Reply, Request, Response, Timer,
+    TypeSettings, api::problems, locked,
+};
+use futures_util::future::join_all;
+use outrigger_jobs::{Job, NewJob};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_keyspace::{Space, memory::Memory};
+use outrigger_server::problems::Apps;
+use outrigger_sim::SimWorld;
+use outrigger_work::LEASE;
+use std::{
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+const SECOND: Duration = Duration::from_secs(1);
+const CART: (&str, &str) = ("Cart", "7");
+
+struct Alone;
+
+impl Peers for Alone {
+    fn send<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a Message,
+    ) -> BoxFuture<'a, Result<Response, ActorError>> {
+        Box::pin(async { Err(ActorError::moved()) })
+    }
+
+    fn is_silent(&self, _: &str) -> bool {
+        true
+    }
+}
+
+/// An app whose methods, reminders and timers do what their names say.
+struct Shop {
+    own: Weak<Self>,
+    actors: Actors,
+    seen: Mutex<Vec<String>>,
+}
+
+impl App for Shop {
+    fn call<'a>(
+        &'a self,
+        (_, id): (&'a str, &'a str),
+        request: Request<'a>,
+        chain: &'a str,
+    ) -> BoxFuture<'a, Result<Reply, ActorError>> {
+        let name = match request {
+            Request::Method(call) => &call.method,
+            Request::Reminder(name, _) => name,
+            Request::Timer(timer) => &timer.name,
+            Request::Deactivate { .. } => "deactivate",
+        };
+        locked(&self.seen).push(name.to_owned());
+        Box::pin(async move {
+            match name {
+                "recurse" => {
+                    return self
+                        .actors
+                        .call(CART, Call { chain: chain.to_owned(), ..call(name) })
+                        .await;
+                }
+                "deactivate" if id == "fatal" => return Err(Cause::Unanswered.because("reset")),
+                "fail" => return Err(Cause::Failed.because("no")),
+                "crash" => return Err(Cause::Unanswered.because("reset")),
+                "renew" => drop(self.remind(name, None).await),
+                _ => self.pass(name.parse().unwrap_or(0)).await,
+            }
+            Ok(Reply { cancels: name == "cancel", ..Reply::default() })
+        })
+    }
+
+    fn has_ended(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
+    }
+}
+
+fn call(method: &str) -> Call {
+    Call { method: method.to_owned(), patience_ms: 60_000, ..Call::default() }
+}
+
+impl Shop {
+    fn new(space: Option<&Space>) -> Arc<Self> {
+        let world: Arc<dyn World> = SimWorld::new(1);
+        let space =
+            space.cloned().unwrap_or_else(|| Space::new(Memory::new(Arc::clone(&world)), world));
+        let member = format!("{} shop", space.world().random());
+        let actors = Actors::new(space, ("", "shop"), (member, Arc::new(Alone)), LEASE);
+        Arc::new_cyclic(|own| Self { own: own.clone(), actors, seen: Mutex::default() })
+    }
+
+    fn host(&self, settings: TypeSettings) -> CancellationToken {
+        let (own, stop) = (self.own.upgrade().unwrap(), CancellationToken::new());
+        let (types, stopped) = ([(CART.0.to_owned(), settings)].into(), stop.clone());
+        self.actors.shared.spawn("host", async move {
+            own.actors.host((Arc::clone(&own) as _, "here"), types, stopped).await
+        });
+        stop
+    }
+
+    fn started(settings: TypeSettings) -> Arc<Self> {
+        let shop = Self::new(None);
+        shop.host(settings);
+        shop
+    }
+
+    async fn pass(&self, seconds: u32) {
+        self.actors.shared.world().sleep(seconds * SECOND).await;
+    }
+
+    async fn ask(&self, method: &str) -> Result<(), Cause> {
+        self.actors.call(CART, call(method)).await.map(drop).map_err(|error| error.cause())
+    }
+
+    async fn write(&self, result: Result<(), bool>) -> Result<Result<(), bool>, Cause> {
+        self.actors
+            .write(CART, async |_| result, |is_uncertain| *is_uncertain)
+            .await
+            .map_err(|error| error.cause())
+    }
+
+    /// A job that is due in ten seconds.
+    fn job(&self, schedule: Option<&str>) -> Job {
+        let now = self.actors.shared.world().wall();
+        Job::planned(
+            NewJob {
+                due: Some(now.plus(10 * SECOND)),
+                schedule: schedule.map(str::to_owned),
+                ..NewJob::default()
+            },
+            now,
+        )
+        .unwrap()
+    }
+
+    async fn remind(&self, name: &str, schedule: Option<&str>) -> bool {
+        self.actors.set_reminder(CART, name, Some(&self.job(schedule)), true).await.unwrap()
+    }
+
+    /// Takes what the app has been asked.
+    fn seen(&self) -> String {
+        std::mem::take(&mut *locked(&self.seen)).join(" ")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cycle_needs_reentrancy_and_has_a_depth() {
+    let shop = Shop::started(TypeSettings::default());
+    let error = shop.actors.call(CART, call("recurse")).await.unwrap_err();
+    assert!(
+        error.cause() == Cause::Blocked && error.text.contains("the method recurse"),
+        "{error}"
+    );
+    let shop = Shop::started(TypeSettings { depth_max: Some(3), ..TypeSettings::default() });
+    assert_eq!((shop.ask("recurse").await, shop.ask("0").await), (Err(Cause::TooDeep), Ok(())));
+    assert_eq!(shop.seen(), "recurse recurse recurse 0");
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_wait_in_order_for_as_long_as_turns_end_and_the_queue_is_bounded() {
+    let shop = Shop::started(TypeSettings::default());
+    shop.ask("0").await.unwrap();
+    let results = join_all((0..1_030).map(|at| shop.ask(if at < 5 { "50" } else { "0" }))).await;
+    assert_eq!(
+        (
+            results.iter().filter(|it| it.is_ok()).count(),
+            results.iter().filter(|it| **it == Err(Cause::Full)).count()
+        ),
+        (1_025, 5)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_outlasts_its_caller_by_ten_minutes() {
+    let shop = Shop::started(TypeSettings::default());
+    let world = shop.actors.shared.world();
+    assert!(
+        within(world, Deadline::after(world, 5 * SECOND), Box::pin(shop.ask("9999")))
+            .await
+            .is_err()
+    );
+    shop.pass(500).await;
+    assert_eq!((shop.ask("0").await, shop.write(Ok(())).await), (Err(Cause::Blocked), Ok(Ok(()))));
+    assert_eq!(
+        (shop.ask("0").await, shop.seen()),
+        (Ok(()), "9999 outrigger-activate deactivate 0".to_owned())
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_actor_is_reset_after_a_failed_write_and_an_uncertain_one_is_waited_for() {
+    let shop = Shop::started(TypeSettings::default());
+    assert_eq!(shop.write(Ok(())).await, Err(Cause::NotActive));
+    shop.ask("0").await.unwrap();
+    for (is_uncertain, seconds) in [(false, 0), (true, 5)] {
+        let (world, _) = (shop.actors.shared.world(), shop.seen());
+        let start = world.mono();
+        assert_eq!(
+            (shop.write(Err(is_uncertain)).await, shop.ask("0").await),
+            (Ok(Err(is_uncertain)), Ok(()))
+        );
+        assert_eq!((&*shop.seen(), world.mono().since(start).as_secs()), ("deactivate 0", seconds));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_actor_loses_its_timers_and_is_called_first_if_the_app_may_have_lost_it() {
+    let shop = Shop::started(TypeSettings { idle: 20 * SECOND, ..TypeSettings::default() });
+    shop.ask("30").await.unwrap();
+    let timer = Timer {
+        name: "tick".to_owned(),
+        job: Some(shop.job(Some("@every 1m"))),
+        ..Timer::default()
+    };
+    shop.actors.set_timer(CART, timer).await.unwrap();
+    shop.pass(29).await;
+    assert_eq!(shop.seen(), "30 tick");
+    shop.pass(200).await;
+    assert_eq!((&*shop.seen(), shop.write(Ok(())).await), ("deactivate", Err(Cause::NotActive)));
+    shop.ask("0").await.unwrap();
+    shop.actors.call(("Cart", "other"), call("crash")).await.unwrap_err();
+    shop.pass(30).await;
+    assert_eq!(shop.seen().matches("outrigger-activate").count(), 2);
+    assert_eq!(shop.actors.hosted(CART.0).unwrap().report(9).actors, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deactivation_that_ends_the_app_is_not_repeated() {
+    let shop = Shop::started(TypeSettings { idle: 5 * SECOND, ..TypeSettings::default() });
+    shop.actors.call(("Cart", "fatal"), call("0")).await.unwrap();
+    shop.pass(30).await;
+    assert_eq!(shop.seen(), "0 deactivate");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_runtime_that_restarts_resets_the_actors_of_its_app_unless_that_is_new() {
+    for (is_new, expected) in [(false, "outrigger-activate deactivate 0"), (true, "0")] {
+        let first = Shop::started(TypeSettings::default());
+        first.ask("0").await.unwrap();
+        first.actors.drain(Duration::ZERO).await;
+        let second = Shop::new(Some(&first.actors.shared.space));
+        if is_new {
+            second.actors.forget_app();
+        }
+        second.host(TypeSettings::default());
+        assert_eq!((second.ask("0").await, &*second.seen()), (Ok(()), expected));
+        // A save between turns may be that of a handler from before the restart.
+        assert_eq!(second.write(Ok(())).await.is_ok(), is_new);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_keeps_its_actor_for_the_drain_time() {
+    for (drain, seconds, can_write) in [(None, 100, true), (Some(20 * SECOND), 20, false)] {
+        let first = Shop::new(None);
+        let (stop, second) = (
+            first.host(TypeSettings { drain, ..TypeSettings::default() }),
+            Shop::new(Some(&first.actors.shared.space)),
+        );
+        first.ask("0").await.unwrap();
+        let (world, start) = (first.actors.shared.world(), first.actors.shared.world().mono());
+        let moving = async {
+            stop.cancel();
+            second.host(TypeSettings::default());
+            second.actors.call(CART, Call { patience_ms: 999_000, ..call("0") }).await.unwrap();
+            world.mono().since(start).as_secs()
+        };
+        let writing = async {
+            first.pass(50).await;
+            let owned = async |it: crate::Ownership| {
+                let holds = async |tx| it.holds::<()>(&tx).await;
+                first
+                    .actors
+                    .shared
+                    .space
+                    .transact(first.actors.shared.deadline(), holds)
+                    .await
+                    .unwrap()
+                    .0
+                    .then_some(())
+                    .ok_or(())
+            };
+            first.actors.write(CART, owned, |()| false).await == Ok(Ok(()))
+        };
+        assert_eq!(
+            tokio::join!(biased; first.ask("100"), Box::pin(moving), Box::pin(writing)),
+            (Ok(()), seconds, can_write)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reminders_are_retried_cancelled_and_renewed_and_their_failures_are_named() {
+    let shop = Shop::new(None);
+    let (stop, running) = (shop.host(TypeSettings::default()), ["shop".to_owned()].into());
+    let found = async || {
+        let found = problems::problems(&shop.actors.shared.space, &Apps::default(), &running)
+            .await
+            .unwrap();
+        found.into_iter().map(|it| it.kind).collect::<Vec<_>>().join(" ")
+    };
+    shop.remind("cancel", Some("@every 1s")).await;
+    shop.remind("fail", Some("@every 1h")).await;
+    shop.pass(30).await;
+    assert_eq!(
+        (&*shop.seen(), &*found().await),
+        ("cancel fail fail fail fail", "reminder-failing")
+    );
+    shop.remind("fail", None).await;
+    assert!(!shop.actors.set_reminder(CART, "fail", Some(&shop.job(None)), false).await.unwrap());
+    shop.remind("renew", None).await;
+    shop.pass(35).await;
+    assert_eq!((shop.seen().matches("renew").count(), &*found().await), (3, "reminder-failed"));
+    shop.actors.set_reminder(CART, "fail", None, true).await.unwrap();
+    stop.cancel();
+    shop.pass(100).await;
+    assert_eq!(
+        (&*found().await, problems::backlog(&shop.actors.shared.space, "shop").await),
+        ("reminder-overdue", Ok(Some(1)))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_type_that_no_app_hosts_is_refused_soon() {
+    let shop = Shop::new(None);
+    let (start, error) =
+        (shop.actors.shared.world().mono(), shop.actors.call(CART, call("0")).await.unwrap_err());
+    assert!(
+        error.text.contains("'Cart/7'")
+            && shop.actors.shared.world().mono().since(start) < 6 * SECOND,
+        "{error}"
+    );
+}

@@ -1,0 +1,394 @@
+//! Turns: waiting for one, and what the app is asked during it.
+
+use crate::{
+    ports::{ActorError, Call, Cause, Reply, Request},
+    table::{ActorType, Shared, Visit},
+    tables::{ACTIVATIONS, Nothing},
+    tenure::Tenure,
+};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
+use outrigger_keyspace::{StoreFault, TransactError, Tx};
+use outrigger_work::planted::Bug;
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::sync::OwnedMutexGuard;
+
+/// The most calls that wait for one actor.
+const WAITING_MAX: u32 = 1_024;
+/// How long a turn goes on after its caller has left.
+pub(crate) const ABANDONED_FOR: Duration = Duration::from_secs(600);
+/// How long the app may take to deactivate an actor.
+const DEACTIVATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// A method that no actor has. A call of it activates the actor.
+pub(crate) const NO_METHOD: &str = "outrigger-activate";
+
+/// The turn that an actor has.
+pub(crate) struct OpenTurn {
+    /// What it runs, in words.
+    pub(crate) what: String,
+    pub(crate) since: Mono,
+    pub(crate) chain: String,
+    pub(crate) tenure: Arc<Tenure>,
+    /// Whether it began after its tenure had closed.
+    pub(crate) is_late: bool,
+    /// How many [`Turn`]s share it.
+    depth: u32,
+    _lock: OwnedMutexGuard<()>,
+}
+
+/// How long a turn is waited for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// Until the tenure closes, or one other turn has taken this long.
+    Behind(Duration),
+    /// Until the tenure closes.
+    WhileOwned,
+    Always,
+}
+
+/// A share in the turn of an actor. The turn ends with the last one.
+pub(crate) struct Turn {
+    pub(crate) visit: Visit,
+    pub(crate) tenure: Arc<Tenure>,
+    chain: String,
+    is_nested: bool,
+    /// Whether the app has a request that it has not answered.
+    is_unanswered: AtomicBool,
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let now = self.visit.of.world().mono();
+        self.visit.with(|actor| {
+            if *self.is_unanswered.get_mut() {
+                (actor.is_stale, actor.confirmed, actor.cut_off_at) = (true, None, Some(now));
+            }
+            actor.used_at = now;
+            actor.busy().turn.take_if(|turn| {
+                turn.depth -= 1;
+                turn.depth == 0
+            });
+        });
+    }
+}
+
+impl ActorType {
+    /// Runs a method, if the actor is owned here or the call belongs to its turn.
+    pub(crate) async fn call(self: &Arc<Self>, id: &str, call: &Call) -> Result<Reply, ActorError> {
+        let visit = self.visit(id);
+        let turn = match visit.reenter(&call.chain)? {
+            Some(tenure) => Turn {
+                visit,
+                tenure,
+                chain: call.chain.clone(),
+                is_nested: true,
+                is_unanswered: false.into(),
+            },
+            None => {
+                let tenure = self.tenure(visit.slot).ok_or_else(ActorError::moved)?;
+                if let Some((claim, _)) = tenure
+                    .inherited(id)
+                    .filter(|(it, _)| !it.chain.is_empty() && it.chain == call.chain)
+                {
+                    return Err(Cause::Claimed.because(&claim.member));
+                }
+                let (what, wait) = (
+                    format!("the method {}", call.method),
+                    Wait::Behind(Duration::from_millis(call.patience_ms)),
+                );
+                visit.enter(tenure, (what, &call.chain), wait).await?
+            }
+        };
+        let call = call.clone();
+        let mut running = Running(&self.shared, None);
+        let result =
+            running.1.insert(Box::pin(async move { turn.run(Request::Method(&call)).await })).await;
+        running.1 = None;
+        result
+    }
+}
+
+/// A turn that goes on in a task if its caller leaves.
+struct Running<'a>(&'a Arc<Shared>, Option<BoxFuture<'static, Result<Reply, ActorError>>>);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        let Some(turn) = self
+            .1
+            .take()
+            .filter(|_| !Bug::TurnEndsWithCaller.is_planted() && !std::thread::panicking())
+        else {
+            return;
+        };
+        let shared = Arc::clone(self.0);
+        self.0.spawn("actor turn", async move {
+            if within(shared.world(), Deadline::after(shared.world(), ABANDONED_FOR), turn)
+                .await
+                .is_err()
+            {
+                tracing::warn!(
+                    "a turn of an actor is cut off ten minutes after its caller has left"
+                );
+            }
+        });
+    }
+}
+
+/// Counts a visitor as waiting.
+struct Waiting<'a>(&'a Visit);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.with(|actor| actor.busy().waiting -= 1);
+    }
+}
+
+impl Visit {
+    /// Takes a share in the open turn if that is of `chain`, and returns its tenure.
+    fn reenter(&self, chain: &str) -> Result<Option<Arc<Tenure>>, ActorError> {
+        if chain.is_empty() {
+            return Ok(None);
+        }
+        self.with(|actor| {
+            let Some(turn) = actor.busy().turn.as_mut().filter(|it| it.chain == chain) else {
+                return Ok(None);
+            };
+            if Some(turn.depth) >= turn.tenure.hosting.settings.depth_max {
+                return Err(Cause::TooDeep.because("maximum stack depth exceeded"));
+            }
+            turn.depth += 1;
+            Ok(Some(Arc::clone(&turn.tenure)))
+        })
+    }
+
+    /// Waits for a turn to run `what`.
+    pub(crate) async fn enter(
+        self,
+        tenure: Arc<Tenure>,
+        (what, chain): (String, &str),
+        wait: Wait,
+    ) -> Result<Turn, ActorError> {
+        let (world, lock) =
+            (self.of.world(), self.with(|actor| Arc::clone(&actor.busy().turn_lock)));
+        let lock = match Arc::clone(&lock).try_lock_owned() {
+            Ok(lock) if tenure.inherited(&self.id).is_none() => lock,
+            free => {
+                drop(free);
+                Box::pin(self.wait(&tenure, lock, wait)).await?
+            }
+        };
+        let is_reentrant = tenure.hosting.settings.depth_max.is_some();
+        let chain = if is_reentrant && chain.is_empty() {
+            outrigger_server::fresh_id(world)
+        } else {
+            chain.to_owned()
+        };
+        let (since, open_to) =
+            (world.mono(), if is_reentrant { chain.clone() } else { String::new() });
+        // Under the lock of the table, so that a handover sees every turn that has begun.
+        self.with(|actor| {
+            let is_late = tenure.closed.is_cancelled();
+            if is_late && wait != Wait::Always {
+                return Err(ActorError::moved());
+            }
+            actor.busy().turn = Some(OpenTurn {
+                what,
+                since,
+                chain: open_to,
+                tenure: Arc::clone(&tenure),
+                is_late,
+                depth: 1,
+                _lock: lock,
+            });
+            Ok(())
+        })?;
+        Ok(Turn { visit: self, tenure, chain, is_nested: false, is_unanswered: false.into() })
+    }
+
+    async fn wait(
+        &self,
+        tenure: &Tenure,
+        lock: Arc<tokio::sync::Mutex<()>>,
+        wait: Wait,
+    ) -> Result<OwnedMutexGuard<()>, ActorError> {
+        if wait == Wait::Always {
+            return Ok(lock.lock_owned().await);
+        }
+        let waiting = self.with(|actor| {
+            actor.busy().waiting += 1;
+            actor.busy().waiting
+        });
+        let _waiting = Waiting(self);
+        let mut free = pin!(tenure.closed.run_until_cancelled(async {
+            let lock = lock.lock_owned().await;
+            if let Some((_, ended)) = tenure.inherited(&self.id) {
+                ended.cancelled().await;
+            }
+            lock
+        }));
+        let Wait::Behind(patience) = wait else { return free.await.ok_or_else(ActorError::moved) };
+        if waiting > WAITING_MAX {
+            return Err(
+                Cause::Full.because(format!("{WAITING_MAX} calls wait for the actor already"))
+            );
+        }
+        let world = self.of.world();
+        let mut since = world.mono();
+        loop {
+            if let Ok(lock) = within(world, Deadline(since.plus(patience)), &mut free).await {
+                return lock.ok_or_else(ActorError::moved);
+            }
+            let what = match self.with(|actor| actor.turn().map(|it| (it.what.clone(), it.since))) {
+                Some((what, began)) if began <= since => what,
+                None if tenure.inherited(&self.id).is_some() => {
+                    "a turn at its former host".to_owned()
+                }
+                later => {
+                    since = later.map_or_else(|| world.mono(), |(_, began)| began);
+                    continue;
+                }
+            };
+            return Err(Cause::Blocked.because(format!(
+                "the call has waited {patience:?} for {what} to end, and was not made. If that is its caller, enable reentrancy"
+            )));
+        }
+    }
+}
+
+impl Turn {
+    fn shared(&self) -> &Shared {
+        &self.visit.of.shared
+    }
+
+    /// Makes a request of the actor, which is activated first.
+    pub(crate) async fn run(&self, request: Request<'_>) -> Result<Reply, ActorError> {
+        if !self.is_nested {
+            drop(self.visit.with(|actor| Arc::clone(&actor.busy().write_lock)).lock().await);
+            if !self.visit.with(|actor| actor.is_of(&self.tenure) && !actor.is_stale) {
+                Box::pin(self.activate()).await?;
+            }
+        }
+        self.ask(request).await
+    }
+
+    /// Sees to it that the app has nothing cached, so that the next request reads the store.
+    async fn activate(&self) -> Result<(), ActorError> {
+        if !self.visit.with(|actor| actor.is_known) {
+            self.store_activation(true).await.map_err(ActorError::of_store)?;
+        } else if !Bug::KeepActorAcrossOwners.is_planted() {
+            self.reset(false).await.map_err(|error| {
+                Cause::Moved.because(format!("the actor could not be deactivated: {error}"))
+            })?;
+        }
+        self.visit.with(|actor| {
+            (actor.is_known, actor.is_stale, actor.tenure) =
+                (true, false, Some(Arc::clone(&self.tenure)))
+        });
+        Ok(())
+    }
+
+    /// Whether the app is known to have the actor.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.visit.with(|actor| actor.confirmed) == Some(self.shared().doubts.load(Relaxed))
+    }
+
+    /// Has the app drop the actor, and forgets it. After a failure the actor stays known.
+    pub(crate) async fn deactivate(&self, is_moving: bool) {
+        if self.reset(is_moving).await.is_ok() {
+            // A row that stays only causes a needless reset.
+            drop(self.store_activation(false).await);
+            self.visit.with(|actor| actor.is_known = false);
+        }
+    }
+
+    async fn reset(&self, is_moving: bool) -> Result<(), ActorError> {
+        let world = self.shared().world();
+        // An error of the app still shows that it has handled the request.
+        let ask = async |request| match within(
+            world,
+            Deadline::after(world, DEACTIVATION_TIMEOUT),
+            self.ask(request),
+        )
+        .await
+        {
+            Ok(Err(error)) if error.cause() != Cause::Failed => Err(error),
+            Ok(_) => Ok(()),
+            Err(elapsed) => Err(Cause::Unanswered.because(elapsed.to_string())),
+        };
+        let (probe, mut result) =
+            (Call { method: NO_METHOD.to_owned(), ..Call::default() }, Ok(()));
+        if !self.is_confirmed() {
+            // An activation hook may write.
+            self.visit.with(|actor| {
+                (actor.is_stale, actor.tenure) = (true, Some(Arc::clone(&self.tenure)))
+            });
+            result = ask(Request::Method(&probe)).await;
+        }
+        self.visit.with(|actor| actor.tenure = None);
+        if result.is_ok() {
+            result = ask(Request::Deactivate { is_moving }).await;
+        }
+        self.visit.with(|actor| actor.confirmed = None);
+        match result {
+            // Another try would end the next process of the app as well.
+            Err(error)
+                if error.cause() == Cause::Unanswered
+                    && self.tenure.hosting.app.has_ended().await =>
+            {
+                let (r#type, id) = (&self.visit.of.name, &*self.visit.id);
+                tracing::warn!(r#type, id, "the app has ended while it was deactivating an actor");
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    async fn ask(&self, request: Request<'_>) -> Result<Reply, ActorError> {
+        let (Visit { of, id, .. }, doubts) = (&self.visit, &self.shared().doubts);
+        let before = doubts.load(Relaxed);
+        self.is_unanswered.store(true, Relaxed);
+        let result = self.tenure.hosting.app.call((&of.name, id), request, &self.chain).await;
+        let cause = result.as_ref().err().map(ActorError::cause);
+        self.is_unanswered.store(cause == Some(Cause::Unanswered), Relaxed);
+        match cause {
+            None => self.visit.with(|actor| actor.confirmed = Some(before)),
+            Some(Cause::Moved | Cause::Unanswered) => drop(doubts.fetch_add(1, Relaxed)),
+            Some(_) => {}
+        }
+        if cause == Some(Cause::Moved) {
+            self.tenure.hosting.stop.cancel();
+        }
+        result
+    }
+
+    async fn store_activation(&self, is_active: bool) -> Result<(), StoreFault> {
+        let key = &(
+            self.tenure.hosting.instance.clone(),
+            self.visit.of.stored.clone(),
+            (*self.visit.id).to_owned(),
+        );
+        let body = async |tx: Tx| {
+            tx.relaxed();
+            // A full store still lets actors read and delete.
+            tx.making_room();
+            if is_active {
+                tx.put(&ACTIVATIONS, key, &Nothing {}, None)
+            } else {
+                tx.delete(&ACTIVATIONS, key)
+            }
+            Ok(())
+        };
+        self.shared()
+            .space
+            .transact(self.shared().deadline(), body)
+            .await
+            .map(drop)
+            .map_err(TransactError::into_error)
+    }
+}

@@ -1,0 +1,108 @@
+//! The writes of an actor: one at a time, and only by the host that has activated it under the current ownership.
+
+use crate::{
+    Actors,
+    ports::{ActorError, Cause},
+    table::Visit,
+    turn::ABANDONED_FOR,
+};
+use bytes::Bytes;
+use outrigger_coordination::Fence;
+use outrigger_keyspace::{TransactError, Tx, limits::TRANSACTION_AGE_MAX};
+use std::sync::Arc;
+use tokio::sync::OwnedMutexGuard;
+
+/// The condition of a commit for an actor.
+#[derive(Clone, Debug)]
+pub enum Ownership {
+    /// This host owns its slot.
+    Slot(Box<Fence>),
+    /// The row with this key, the claim of its turn, has this revision.
+    Claim(Bytes, u64),
+}
+
+impl Ownership {
+    /// Whether it holds. `tx` commits only if that stays so.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn holds<E>(&self, tx: &Tx) -> Result<bool, TransactError<E>> {
+        match self {
+            _ if outrigger_work::planted::Bug::WriteActorsUnfenced.is_planted() => Ok(true),
+            Self::Slot(fence) => fence.holds(tx).await,
+            Self::Claim(key, revision) => {
+                Ok(tx.get_raw(key).await?.is_some_and(|it| it.revision == *revision))
+            }
+        }
+    }
+}
+
+/// A write that counts as failed when it is dropped with its visit.
+struct Writing {
+    visit: Option<Visit>,
+    /// The actor's lock, while the write may take effect.
+    uncertain: Option<OwnedMutexGuard<()>>,
+}
+
+impl Drop for Writing {
+    fn drop(&mut self) {
+        let Some(visit) = self.visit.take() else { return };
+        visit.with(|actor| actor.is_stale = true);
+        if let Some(lock) = self.uncertain.take() {
+            // A commit that arrives late must not replace a later one.
+            let world = Arc::clone(visit.of.shared.space.world());
+            let pause = world.sleep(TRANSACTION_AGE_MAX);
+            let holding = async move {
+                pause.await;
+                drop((lock, visit));
+            };
+            drop(world.spawn("uncertain write of an actor", Box::pin(holding)));
+        }
+    }
+}
+
+impl Actors {
+    /// Runs `commit`, which changes the state of an actor under the condition that it is given. `is_uncertain` tells whether its
+    /// error leaves the outcome open.
+    ///
+    /// # Errors
+    /// [`Cause::NotActive`]; the inner error is that of `commit`.
+    pub async fn write<E, F: Future<Output = Result<(), E>>>(
+        &self,
+        (actor_type, id): (&str, &str),
+        commit: impl FnOnce(Ownership) -> F,
+        is_uncertain: fn(&E) -> bool,
+    ) -> Result<Result<(), E>, ActorError> {
+        let missing = || Cause::NotActive.because("actor instance is missing");
+        let visit = self.hosted(actor_type).ok_or_else(missing)?.visit(id);
+        let (tenure, lock) =
+            visit.with(|actor| (actor.tenure.clone(), Arc::clone(&actor.busy().write_lock)));
+        let tenure = tenure.ok_or_else(missing)?;
+        let now = self.shared.world().mono();
+        let is_orphan = visit.with(|actor| {
+            actor.turn().is_none()
+                && actor.cut_off_at.is_some_and(|at| now.since(at) < ABANDONED_FOR)
+        });
+        let mut writing = Writing { visit: Some(visit), uncertain: None };
+        if is_orphan {
+            return Err(Cause::NotActive.because("the actor has no turn: the one that saves was cut off, or its runtime has restarted"));
+        }
+        let lock = lock.lock_owned().await;
+        let (ownership, _stays) = tenure.ownership(id).await;
+        if !writing.visit.as_ref().is_some_and(|visit| visit.with(|actor| actor.is_of(&tenure))) {
+            return Err(missing());
+        }
+        writing.uncertain = Some(lock);
+        let result = commit(ownership).await;
+        match &result {
+            Ok(()) => writing.visit = None,
+            Err(error) if is_uncertain(error) => {}
+            Err(_) => {
+                // The actor is marked before the next turn can have the lock.
+                let _lock = writing.uncertain.take();
+                drop(writing);
+            }
+        }
+        Ok(result)
+    }
+}

@@ -1,0 +1,110 @@
+//! [`Scope`]: keys of a state store that belong to another block, and that the state API cannot name.
+
+use super::{
+    operation::{StateStore, TRANSACT, WriteOptions, find},
+    search::Search,
+};
+use crate::{AnyStore, Change, Item, KEY_SEPARATOR};
+use bytes::Bytes;
+use outrigger_coordination::Fence;
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::Space;
+use outrigger_server::{Host, errors::Fault, trace::Trace};
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+/// The most entries of a page.
+const PAGE: usize = 1_000;
+
+/// The keys of an app that begin with one text, under the encryption, policy and metrics of their store.
+pub struct Scope<'a>(StateStore<'a>);
+
+impl<'a> Scope<'a> {
+    /// The keys `APP||START...` of the store `name`, whatever its key prefix is. In an embedded store, `APP` has the namespace in front.
+    ///
+    /// # Errors
+    /// If there is no such store.
+    pub fn open(host: &'a Host, trace: &'a Trace, name: &str, start: &str) -> Result<Self, Fault> {
+        let mut store = find(host, trace, name)?.without_cache();
+        let app = if matches!(store.component.store, AnyStore::Embedded(_)) {
+            host.storage_name()
+        } else {
+            (*host.app_id).to_owned()
+        };
+        store.scope = Some([&app, KEY_SEPARATOR, start].concat());
+        Ok(Self(store))
+    }
+
+    /// Whether its commits can have conditions on `space`.
+    #[must_use]
+    pub fn is_in(&self, space: &Space) -> bool {
+        self.0.space().is_some_and(|own| Arc::ptr_eq(own.engine(), space.engine()))
+    }
+
+    /// Reads one key.
+    ///
+    /// # Errors
+    /// As the state API.
+    pub async fn get(&self, key: &str, deadline: Deadline) -> Result<Option<Item>, Fault> {
+        self.0.get(key, deadline).await
+    }
+
+    /// The page of entries at `token`, which is empty for the first, and the token of the next.
+    ///
+    /// # Errors
+    /// As the state API.
+    pub async fn list(
+        &self,
+        token: &str,
+        deadline: Deadline,
+    ) -> Result<(Vec<(String, Item)>, Option<String>), Fault> {
+        let (found, next) = Search::new(&self.0, "", deadline)?.list(token, PAGE).await?;
+        Ok((
+            found.into_iter().map(|(key, item)| Ok((key, item?))).collect::<Result<_, Fault>>()?,
+            next,
+        ))
+    }
+
+    /// The change that sets `key` to a value with its content type, or else deletes it.
+    ///
+    /// # Errors
+    /// As the state API.
+    pub fn change(
+        &self,
+        key: &str,
+        value: Option<(Bytes, Option<String>)>,
+        etag: Option<String>,
+        metadata: BTreeMap<String, String>,
+    ) -> Result<Change, Fault> {
+        let options = WriteOptions { etag, metadata, ..WriteOptions::default() };
+        match value {
+            Some((data, content_type)) => self.0.set(key, data, content_type, options),
+            None => self.0.delete(key, options),
+        }
+    }
+
+    /// Applies `changes` atomically, if the fences hold and the key `unchanged` of the key space has that revision.
+    ///
+    /// # Errors
+    /// As the state API.
+    pub async fn apply(
+        mut self,
+        changes: Vec<Change>,
+        fences: Vec<Fence>,
+        unchanged: Option<(Bytes, u64)>,
+        deadline: Deadline,
+    ) -> Result<(), Fault> {
+        self.0.joined = self
+            .0
+            .space()
+            .cloned()
+            .zip(unchanged)
+            .map(|(space, (key, revision))| (space, key, Some(revision)));
+        self.0.apply(TRANSACT, changes, fences, deadline).await
+    }
+}
+
+impl fmt::Debug for Scope<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Scope({:?})", self.0.scope)
+    }
+}

@@ -1,0 +1,242 @@
+//! Actors from the request to the app: the wire, the commands, a rolling restart, and a host that is frozen.
+
+use crate::commands::stdout_of;
+use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http, ports, tools};
+use serde_json::{Value, json};
+use std::{
+    path::Path,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+/// A host of the type `Cart`. Its method `add` takes as many milliseconds as its body says, and counts in the store.
+pub(crate) fn host(start: Start, data: &Path) -> Result<(Node, App)> {
+    let runtime = Arc::new(OnceLock::new());
+    let port = Arc::clone(&runtime);
+    let app = App::start(move |incoming| {
+        let add = |actor: &str| {
+            let state = |method, rest: &str, body: &[u8]| {
+                http::send(*port.wait(), method, &format!("/v1.0{actor}/state{rest}"), &[], body)
+                    .ok()
+            };
+            let count = state("GET", "/count", b"")?.json().as_u64().unwrap_or(0) + 1;
+            thread::sleep(Duration::from_millis(incoming.json().as_u64().unwrap_or(0)));
+            let change =
+                json!([{"operation": "upsert", "request": {"key": "count", "value": count}}]);
+            (state("PUT", "", change.to_string().as_bytes())?.status == 204)
+                .then(|| Reply::json(&json!(count)))
+        };
+        match incoming.path.rsplit_once("/method/") {
+            Some((actor, "add")) => add(actor).unwrap_or(Reply::status(500)),
+            Some((_, "fail" | "remind/fail")) => Reply::status(503).body("closed"),
+            Some((_, "throw")) => {
+                Reply::status(200).with("x-daprerrorresponseheader", "1").body("thrown")
+            }
+            _ if incoming.path == "/dapr/config" => Reply::json(&json!({"entities": ["Cart"]})),
+            _ => Reply::status(if incoming.path.starts_with("/actors/") { 200 } else { 404 })
+                .with("x-from", "app"),
+        }
+    })?;
+    let node = start.app_port(app.port).data(data).ready()?;
+    runtime.get_or_init(|| node.ports.http);
+    Ok((node, app))
+}
+
+fn add(node: &Node, id: &str, millis: u64) -> Result<u64> {
+    let added = node.post(&format!("/v1.0/actors/Cart/{id}/method/add"), &json!(millis))?;
+    added.json().as_u64().ok_or_else(|| anyhow::anyhow!("{added:?}: {}", added.text()))
+}
+
+#[test]
+fn calls_and_state_are_as_the_sdks_expect() -> Result<()> {
+    let data = Folder::new("actors")?;
+    let (shop, app) = host(Start::sidecar("shop"), data.path())?;
+    let policy = "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nmetadata: {name: r}\nspec:\n  policies: {retries: {twice: {duration: 1ms, maxRetries: 2}}}\n  \
+        targets: {actors: {Cart: {retry: twice}}}";
+    let caller = Start::sidecar("caller")
+        .data(data.path())
+        .resource("policy.yaml", policy)
+        .components()
+        .ready()?;
+    let actor = |rest: &str| format!("/v1.0/actors/Cart/caf%C3%A9%201/{rest}");
+    let called = caller.send("GET", &actor("method/look?at=1"), &[("x-user", "ada")], b"")?;
+    let seen = app.seen().pop().expect("it was called");
+    ensure!(
+        called.header("x-from") == Some("app") && seen.header("x-user") == Some("ada"),
+        "{called:?} {seen:?}"
+    );
+    assert_eq!(
+        (&*seen.method, &*seen.path),
+        ("PUT", "/actors/Cart/caf%C3%A9%201/method/look?at=1")
+    );
+    let failed = caller.post(&actor("method/fail"), &Value::Null)?.json();
+    assert_eq!(
+        failed["message"],
+        "error invoke actor method: error from actor service: (503) closed"
+    );
+    assert_eq!(app.bodies("/actors/Cart/caf%C3%A9%201/method/fail").len(), 3);
+    ensure!(
+        caller
+            .post(&actor("method/throw"), &Value::Null)?
+            .header("x-daprerrorresponseheader")
+            .is_some()
+    );
+
+    let change = json!([{"operation": "upsert", "request": {"key": "a||b", "value": 1234567890123456789_u64, "metadata": {"ttlInSeconds": 99}}}]);
+    ensure!(shop.post(&actor("state"), &change)?.status == 204);
+    let read = shop.get(&actor("state/a%7C%7Cb"))?;
+    ensure!(
+        read.text() == "1234567890123456789" && read.header("metadata.ttlexpiretime").is_some(),
+        "{read:?}"
+    );
+    for (node, path, body, code) in [
+        (&shop, "Cart/other/state", &change, "ERR_ACTOR_INSTANCE_MISSING"),
+        (&caller, "Cart/1/reminders/r", &json!({}), "ERR_ACTOR_REMINDER_NON_HOSTED"),
+        (&shop, "Cart/1/reminders/r", &json!({"period": "R0/PT1S"}), "ERR_ACTOR_REMINDER_CREATE"),
+        (&shop, "Cart/a%2Fb/method/add", &json!(0), "ERR_BAD_REQUEST"),
+        (
+            &shop,
+            "dapr.internal.default.shop.workflow/1/method/add",
+            &json!(0),
+            "ERR_ACTOR_TYPE_RESERVED",
+        ),
+    ] {
+        assert_eq!(node.post(&format!("/v1.0/actors/{path}"), body)?.code(), code);
+    }
+    Ok(())
+}
+
+#[test]
+fn reminders_and_timers_fire_and_operators_see_them() -> Result<()> {
+    let data = Folder::new("actors")?;
+    let ((shop, app), caller) = (
+        host(Start::sidecar("shop"), data.path())?,
+        Start::sidecar("caller").data(data.path()).ready()?,
+    );
+    add(&caller, "caf%C3%A9%201", 0)?;
+
+    shop.post(
+        "/v1.0/actors/Cart/7/reminders/fail",
+        &json!({"period": "1h", "data": {"n": 1}, "failurePolicy": {"drop": {}}}),
+    )?;
+    caller.post(
+        "/v1.0/actors/Cart/7/timers/tick",
+        &json!({"dueTime": "0s", "period": "R2/PT0.1S", "callback": "go", "data": null}),
+    )?;
+    assert_eq!(
+        app.wait_for("/actors/Cart/7/method/remind/fail", 1),
+        [json!({"data": {"n": 1}, "dueTime": "", "period": ""})]
+    );
+    assert_eq!(
+        app.wait_for("/actors/Cart/7/method/timer/tick", 2)[1],
+        json!({"data": null, "callback": "go", "dueTime": "0s", "period": "R2/PT0.1S"})
+    );
+    assert_eq!(
+        shop.get("/v1.0/actors/Cart/7/reminders/fail")?.json(),
+        json!({"actorID": "7", "actorType": "Cart", "data": {"n": 1}, "period": "@every 1h0m0s"})
+    );
+    assert_eq!(
+        shop.get("/v1.0/metadata")?.json()["actorRuntime"]["activeActors"],
+        json!([{"type": "Cart", "count": 2}])
+    );
+
+    assert_eq!(stdout_of(&caller, &["actor", "call", "Cart", "7", "add"])?.trim(), "1");
+    for (node, words, expected) in [
+        (&caller, &["list"][..], "shop"),
+        (&caller, &["list", "Cart"], "caf\u{e9} 1"),
+        (&shop, &["state", "Cart", "7"], "count"),
+        (&shop, &["reminders", "Cart"], "(503) closed"),
+    ] {
+        let printed = stdout_of(node, &[&["actor"], words].concat())?;
+        ensure!(printed.contains(expected), "{printed}");
+    }
+    let metrics = http::send(shop.ports.metrics, "GET", "/metrics", &[], b"")?.text();
+    ensure!(metrics.contains(r#"dapr_runtime_actor_timers_fired_total{app_id="shop",actor_type="Cart",success="true"} 2"#), "{metrics}");
+    ensure!(
+        caller
+            .get("/v1.0-alpha1/problems")?
+            .text()
+            .contains("the reminder fail of the actor Cart/7")
+    );
+    Ok(())
+}
+
+#[test]
+fn a_rolling_restart_fails_no_call_and_repeats_none() -> Result<()> {
+    let data = Folder::new("actors")?;
+    let caller = Start::sidecar("caller").data(data.path()).ready()?;
+    let start =
+        || host(Start::sidecar("shop").flag("--dapr-graceful-shutdown-seconds", "30"), data.path());
+    let (mut hosts, is_done) = (vec![start()?, start()?, start()?], AtomicBool::new(false));
+    thread::scope(|scope| {
+        // Some turns take longer than a handover waits.
+        let load = |id: u64| {
+            for count in (1..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                let added = add(&caller, &id.to_string(), if id < 6 { 1_500 } else { 100 })?;
+                ensure!(added == count, "{id} has {added} after {count} calls");
+            }
+            Ok(())
+        };
+        let clients: Vec<_> = (0..12).map(|id| scope.spawn(move || load(id))).collect();
+        let mut roll = || {
+            for _ in 0..3 {
+                let (mut old, app) = hosts.remove(0);
+                eventually("a call of the old host", || {
+                    app.seen().iter().any(|it| it.path.ends_with("/add")).then_some(())
+                });
+                ensure!(old.stop()?.success());
+                hosts.push(start()?);
+            }
+            Ok(())
+        };
+        let rolled = roll();
+        is_done.store(true, Ordering::Relaxed);
+        clients.into_iter().try_for_each(|it| it.join().expect("it does not panic")).and(rolled)
+    })
+}
+
+#[test]
+fn a_frozen_host_in_javascript_loses_no_increment() -> Result<()> {
+    let (data, (node, modules)) = (Folder::new("actors")?, tools::node()?);
+    let (caller, app) = (
+        Start::sidecar("caller").data(data.path()).ready()?,
+        tools::root().join("tests/apps/javascript/actor_app.js"),
+    );
+    let start = || {
+        Start::run("counters", &[node.as_os_str(), app.as_os_str()])
+            .app_port(ports::free())
+            .data(data.path())
+            .environment("NODE_PATH", &modules)
+            .ready()
+    };
+    let call = |method: &str| {
+        anyhow::Ok(
+            caller.post(&format!("/v1.0/actors/Counter/1/method/{method}"), &json!([]))?.json(),
+        )
+    };
+    let first = start()?;
+    let before = call("add")?;
+    assert_eq!(before["count"], 1, "{before}");
+    first.signal(Signal::SIGSTOP)?;
+    let mut second = start()?;
+    let hosts = || caller.get("/v1.0-alpha1/actors").ok().map(|it| it.json()["hosts"].clone());
+    eventually("the takeover", || {
+        hosts().filter(|it| it[0]["slots"] == 64 && it[0]["active"] == 0)
+    });
+    assert_eq!(call("add")?["count"], 2);
+    call("schedule")?;
+    eventually("the reminder and the timer", || {
+        second.get("/v1.0/actors/Counter/1/state/count").ok().filter(|it| it.text() == "4")
+    });
+    first.signal(Signal::SIGCONT)?;
+    second.stop()?;
+    // The first app has 1 in its cache.
+    assert_eq!(call("add")?, json!({"count": 5, "pid": before["pid"]}));
+    Ok(())
+}
