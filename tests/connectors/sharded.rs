@@ -368,6 +368,22 @@ fn inbox_ids_are_known_after_a_copy_into_shards_and_back() -> Result<()> {
 }
 
 #[test]
+fn no_keys_move_to_a_stand_in_or_to_memory() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    let store =
+        |name, address: &str| component(name, "state.redis", "v1", &[("redisHost", address)]);
+    let node = shop(&[store("a", &redis.address())], &[("shards", "a")]).ready()?;
+    fill(&node, "orders", 20)?;
+    let away = store("b", &format!("127.0.0.1:{}", outrigger_tests::ports::free()));
+    let node = shop(&[store("a", &redis.address()), away], &[("shards", "a, b")]).ready()?;
+    assert_ne!(node.post(SHARDS, &json!({"action": "add", "shard": "b"}))?.status, 200);
+    let stores = [store("a", &redis.address()), component("b", "state.in-memory", "v1", &[])];
+    let refused = shop(&stores, &[("shards", "a, b")]).ready().err().map(|it| format!("{it:#}"));
+    assert!(refused.is_some_and(|it| it.contains("b is only in memory")));
+    Ok(())
+}
+
+#[test]
 fn the_store_that_an_accepted_one_replaces_is_refused() -> Result<()> {
     for replaced in [0, 1] {
         let redis = [Redis::start(&[])?, Redis::start(&[])?, Redis::start(&[])?];

@@ -87,7 +87,7 @@ impl Unserved {
 pub(super) struct Lookups<'a> {
     /// Whether an address accepts connections. Called only when it matters.
     pub(super) listens: &'a dyn Fn(&HostPort) -> bool,
-    /// Whether this component was served externally before.
+    /// Whether this component was served externally before, or must be.
     pub(super) was_external: bool,
     /// The pluggable component that offers its type, or why one with the right name does not.
     pub(super) plugged: Option<Result<&'a Offer, &'a String>>,

@@ -121,11 +121,13 @@ pub(super) async fn build(
         issues: Vec::new(),
         fetched: Fetched::after(previous.map(|(_, secrets)| secrets), &*node.world),
         offers: BTreeMap::new(),
+        shards: Vec::new(),
         plugged: None,
         ping: Arc::default(),
     };
     let components = loaded.components(&app.id, &app.namespace);
     let order: Vec<String> = components.iter().map(|found| found.head.name.clone()).collect();
+    builder.shards = components.iter().flat_map(|it| sharded::shards_of(it)).collect();
     builder.add_all(&components, &bodies).await?;
     builder.check_shards_apart()?;
     if builder.built.of::<ConfigurationComponent>().is_empty() {
@@ -188,6 +190,8 @@ struct Builder<'a> {
     fetched: Fetched,
     /// By type: the pluggable component that serves it, or the reason why it cannot.
     offers: BTreeMap<String, Result<Offer, String>>,
+    /// The components that are shards. None is replaced by the embedded store, to which a move would take real keys.
+    shards: Vec<String>,
     /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
     /// The ping that the connector of the component being built has offered.
@@ -206,7 +210,7 @@ impl Builder<'_> {
             let decided = {
                 let lookups = Lookups {
                     listens: &listens,
-                    was_external: external.knows(name),
+                    was_external: external.knows(name) || self.shards.contains(name),
                     plugged: self.offers.get(kind).map(Result::as_ref),
                 };
                 backend::decide(component, self.node.settings.components, &lookups)

@@ -65,6 +65,7 @@ impl Builder<'_> {
                 .malformed("shards", "a list in which one shard has a weight above 0")
                 .into());
         }
+        self.check_equally_durable(&stores).map_err(|why| settings.unusable("shards", &why))?;
         let strategy =
             match settings.text("strategy").map(|it| it.trim().to_ascii_lowercase()).as_deref() {
                 None | Some("hash") => Strategy::Hash,
@@ -103,6 +104,21 @@ impl Builder<'_> {
         );
         self.built.insert(name.to_owned(), Arc::new(ShardedComponent::new(Arc::clone(&store))));
         Ok(store)
+    }
+
+    /// A move must not take lasting keys to a shard that is only in memory.
+    fn check_equally_durable(&self, stores: &[(String, u32, AnyStore)]) -> Result<(), String> {
+        let is_in_memory = |store: &AnyStore| {
+            let AnyStore::Embedded(store) = store else { return false };
+            let durable = self.node.engines.durable().ok().flatten();
+            durable.is_none_or(|it| !Arc::ptr_eq(it.engine(), store.space().engine()))
+        };
+        let find = |wanted| stores.iter().find(|(.., store)| is_in_memory(store) == wanted);
+        find(true).zip(find(false)).map_or(Ok(()), |((lost, ..), (kept, ..))| {
+            Err(format!(
+                "{lost} is only in memory, and would lose the keys that it gets from {kept}"
+            ))
+        })
     }
 
     /// Refuses a store that has the keys of another's shard, since a move would take them away.
