@@ -65,9 +65,9 @@ impl Site {
         while has_more {
             let span = (position, Some(end.position.stamp()));
             let batch;
-            (batch, has_more) =
-                self.run(|tx, view| async move {
-                    view.expect(id).and(self.read_log(&tx, id, span).await)
+            (batch, has_more) = self
+                .run(|tx, view| async move {
+                    view.expect(id).and(self.read_log(&tx, id, span, BATCH.1).await)
                 })
                 .await?;
             if batch.entries.iter().any(|it| it.jump.is_some()) {

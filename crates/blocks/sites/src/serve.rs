@@ -13,6 +13,8 @@ use std::{convert::Infallible, time::Duration};
 
 /// The most entries of one message, and the size after which it ends.
 pub(crate) const BATCH: (usize, usize) = (256, 1 << 20);
+/// That size for the first message. It grows with what has been sent, so that a link which keeps breaking still delivers.
+const FIRST_BYTES: usize = 16 << 10;
 /// The longest pause between two messages.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The shortest pause between two reads of the log, so that under load the follower gets few, large batches.
@@ -28,6 +30,7 @@ impl Site {
         tx: &Tx,
         id: u64,
         (mut position, end): (Position, Option<Stamp>),
+        bytes_max: usize,
     ) -> Step<(Entries, bool)> {
         let (floor, mut entries, mut bytes) =
             (tx.peek(&FLOOR, &self.name).await?.unwrap_or_default(), Vec::new(), 0);
@@ -42,7 +45,7 @@ impl Site {
         for row in page.entries {
             let ((_, at), entry) = (LOG.decode_key(&row.key)?, LOG.decode(row.value.bytes)?);
             let is_past_end = end.is_some_and(|end| at > end);
-            if is_past_end || bytes > BATCH.1 {
+            if is_past_end || bytes > bytes_max {
                 return Ok((Entries { entries, position }, !is_past_end));
             }
             (position, bytes) =
@@ -116,7 +119,7 @@ impl Site {
             return Err(self.note_rolled_back(&peer.site).await);
         };
         let (mut noted, mut sent) = (None::<(Mono, Floor)>, None::<Mono>);
-        let (mut received, mut is_fresh) = (None, true);
+        let (mut received, mut is_fresh, mut bytes_max) = (None, true, FIRST_BYTES);
         loop {
             while let Some(body) =
                 if received.is_some() { received.take() } else { link.arrived()? }
@@ -136,7 +139,7 @@ impl Site {
             }
             let reading = self.run(|tx, view| async move {
                 view.expect(id)?;
-                self.read_log(&tx, id, (position, None)).await
+                self.read_log(&tx, id, (position, None), bytes_max).await
             });
             let (mut batch, has_more) = reading.await?;
             position = batch.position;
@@ -146,6 +149,7 @@ impl Site {
             if !batch.entries.is_empty()
                 || sent.is_none_or(|at| world.mono().since(at) >= HEARTBEAT)
             {
+                bytes_max = BATCH.1.min(bytes_max + batch.encoded_len());
                 link.send(Body::Entries(batch)).await?;
                 sent = Some(world.mono());
             }
