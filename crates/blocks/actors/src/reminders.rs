@@ -219,13 +219,14 @@ impl ActorType {
             _ => (None, None),
         };
         if let Some(LastCall { failed_in_a_row: failures, failure: error, .. }) =
-            failure.as_ref().filter(|it| it.failed_in_a_row.is_power_of_two())
+            failure.as_ref().filter(|it| it.failed_in_a_row.is_power_of_two() || next.is_none())
         {
             tracing::warn!(
                 actor_type = self.name,
                 id = key.1,
                 reminder = key.2,
                 failures,
+                is_fired_again = next.is_some(),
                 error,
                 "a reminder of an actor has failed"
             );

@@ -121,7 +121,7 @@ impl Shop {
 
     async fn write(&self, result: Result<(), bool>) -> Result<Result<(), bool>, Cause> {
         self.actors
-            .write(CART, async |_| result, |is_uncertain| *is_uncertain)
+            .write(CART, async |_| result, (|is_uncertain| *is_uncertain, 5 * SECOND))
             .await
             .map_err(|error| error.cause())
     }

@@ -308,7 +308,7 @@ impl Turn {
     }
 
     async fn reset(&self, is_moving: bool) -> Result<(), ActorError> {
-        let world = self.shared().world();
+        let (world, r#type, id) = (self.shared().world(), &self.visit.of.name, &*self.visit.id);
         // An error of the app still shows that it has handled the request.
         let ask = async |request| match within(
             world,
@@ -319,7 +319,10 @@ impl Turn {
         {
             Ok(Err(error)) if error.cause() != Cause::Failed => Err(error),
             Ok(_) => Ok(()),
-            Err(elapsed) => Err(Cause::Unanswered.because(elapsed.to_string())),
+            Err(elapsed) => {
+                tracing::warn!(r#type, id, "the app has not deactivated an actor within a minute");
+                Err(Cause::Unanswered.because(elapsed.to_string()))
+            }
         };
         let (probe, mut result) =
             (Call { method: NO_METHOD.to_owned(), ..Call::default() }, Ok(()));
@@ -341,7 +344,6 @@ impl Turn {
                 if error.cause() == Cause::Unanswered
                     && self.tenure.hosting.app.has_ended().await =>
             {
-                let (r#type, id) = (&self.visit.of.name, &*self.visit.id);
                 tracing::warn!(r#type, id, "the app has ended while it was deactivating an actor");
                 Ok(())
             }

@@ -8,8 +8,8 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_coordination::Fence;
-use outrigger_keyspace::{TransactError, Tx, limits::TRANSACTION_AGE_MAX};
-use std::sync::Arc;
+use outrigger_keyspace::{TransactError, Tx};
+use std::{sync::Arc, time::Duration};
 use tokio::sync::OwnedMutexGuard;
 
 /// The condition of a commit for an actor.
@@ -42,6 +42,7 @@ struct Writing {
     visit: Option<Visit>,
     /// The actor's lock, while the write may take effect.
     uncertain: Option<OwnedMutexGuard<()>>,
+    arrives_within: Duration,
 }
 
 impl Drop for Writing {
@@ -51,7 +52,7 @@ impl Drop for Writing {
         if let Some(lock) = self.uncertain.take() {
             // A commit that arrives late must not replace a later one.
             let world = Arc::clone(visit.of.shared.space.world());
-            let pause = world.sleep(TRANSACTION_AGE_MAX);
+            let pause = world.sleep(self.arrives_within);
             let holding = async move {
                 pause.await;
                 drop((lock, visit));
@@ -63,7 +64,7 @@ impl Drop for Writing {
 
 impl Actors {
     /// Runs `commit`, which changes the state of an actor under the condition that it is given. `is_uncertain` tells whether its
-    /// error leaves the outcome open.
+    /// error leaves the outcome open; then the actor waits for the time that the commit `arrives_within`.
     ///
     /// # Errors
     /// [`Cause::NotActive`]; the inner error is that of `commit`.
@@ -71,7 +72,7 @@ impl Actors {
         &self,
         (actor_type, id): (&str, &str),
         commit: impl FnOnce(Ownership) -> F,
-        is_uncertain: fn(&E) -> bool,
+        (is_uncertain, arrives_within): (fn(&E) -> bool, Duration),
     ) -> Result<Result<(), E>, ActorError> {
         let missing = || Cause::NotActive.because("actor instance is missing");
         let visit = self.hosted(actor_type).ok_or_else(missing)?.visit(id);
@@ -83,7 +84,7 @@ impl Actors {
             actor.turn().is_none()
                 && actor.cut_off_at.is_some_and(|at| now.since(at) < ABANDONED_FOR)
         });
-        let mut writing = Writing { visit: Some(visit), uncertain: None };
+        let mut writing = Writing { visit: Some(visit), uncertain: None, arrives_within };
         if is_orphan {
             return Err(Cause::NotActive.because("the actor has no turn: the one that saves was cut off, or its runtime has restarted"));
         }

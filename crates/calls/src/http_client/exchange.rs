@@ -47,13 +47,14 @@ impl Pool {
         let mut permit = permit;
         let mut fresh = false;
         let due = timeouts.due();
-        // An unknown outcome would use up its key.
-        let has_key = outgoing.head.headers.contains_key("idempotency-key");
+        // An unknown outcome would use up its key, or be final.
+        let is_critical = outgoing.head.headers.contains_key("idempotency-key")
+            || outgoing.head.extensions.get::<crate::SentOnce>().is_some();
         loop {
             if due.is_some_and(|due| due.expired(self.world().mono())) {
                 return Err(self.timeout_error(Phase::Turn));
             }
-            let connection = self.connection((fresh, has_key), timeouts).await?;
+            let connection = self.connection((fresh, is_critical), timeouts).await?;
             let result = match connection {
                 Connection::Http1(connection, reused) => {
                     self.exchange_http1(connection, reused, outgoing, timeouts, &mut permit).await

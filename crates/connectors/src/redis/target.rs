@@ -224,8 +224,9 @@ fn login(user: Option<&str>, password: Option<&str>) -> RedisConnectionInfo {
     }
 }
 
+/// The system must not go on sending the writes of a connection that was given up, since they would replace later ones.
 fn tcp() -> TcpSettings {
-    TcpSettings::default().set_nodelay(true)
+    TcpSettings::default().set_nodelay(true).set_linger_time(std::time::Duration::ZERO)
 }
 
 fn addresses(settings: &Settings<'_>) -> Result<Vec<Address>, Issue> {

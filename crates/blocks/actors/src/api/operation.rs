@@ -8,7 +8,7 @@ use outrigger_calls::strip_hop_by_hop;
 use outrigger_coordination::Fence;
 use outrigger_jobs::Job;
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
+use outrigger_keyspace::{Level, StoreFault, TransactError, Tx, limits::TRANSACTION_AGE_MAX};
 use outrigger_resilience::{Class, Policy, PolicyStates};
 use outrigger_server::{
     Component, Host,
@@ -24,6 +24,8 @@ use tonic::Code;
 const NAME_BYTES_MAX: usize = 512;
 /// How long an operation waits for the types of an app that is starting.
 const START_WAIT: Duration = Duration::from_secs(10);
+/// For how long a write to another system can be on its way: until its connection has timed out.
+const EXTERNAL_WRITE_AGE_MAX: Duration = Duration::from_secs(30);
 /// The headers that are not passed on between a caller and an actor.
 const OWN_HEADERS: [&str; 8] = [
     "host",
@@ -233,12 +235,26 @@ pub(super) fn state<'a>(
     actor: Actor<'_>,
 ) -> Result<Scope<'a>, Fault> {
     check(actor)?;
-    let components = host.components.load();
-    let name = components.of::<ActorStore>().keys().next().map_or("statestore", String::as_str);
-    Scope::open(host, trace, name, &[actor.0, actor.1, ""].join(KEY_SEPARATOR)).map_err(|fault| {
-        let message = format!("actors have no state store: {}", fault.message());
-        Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message)
-    })
+    let used = &find(host)?.store;
+    let name = used.get().cloned().unwrap_or_else(|| store_name(host));
+    let scope = Scope::open(host, trace, &name, &[actor.0, actor.1, ""].join(KEY_SEPARATOR))
+        .map_err(|fault| {
+            let message = format!("actors have no state store: {}", fault.message());
+            Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message)
+        })?;
+    used.get_or_init(|| name);
+    Ok(scope)
+}
+
+/// The store that the components give to actors now.
+pub(super) fn store_name(host: &Host) -> String {
+    host.components
+        .load()
+        .of::<ActorStore>()
+        .keys()
+        .next()
+        .map_or("statestore", String::as_str)
+        .to_owned()
 }
 
 /// A failure of the state store, under the code of an operation on actors.
@@ -270,6 +286,8 @@ pub(super) async fn save(
             format!("{what}: the actor has moved to another host, and nothing was saved"),
         )
     };
+    let arrives_within =
+        if scope.is_in(space) { TRANSACTION_AGE_MAX } else { EXTERNAL_WRITE_AGE_MAX };
     let commit = async |ownership: Ownership| {
         let is_owned = async || {
             let holds = async |tx: Tx| ownership.holds::<StoreFault>(&tx).await;
@@ -294,8 +312,9 @@ pub(super) async fn save(
             result => result.map_err(|fault| recoded(&codes::STATE_SAVE, what, &fault)),
         }
     };
-    let written =
-        actors.write(actor, commit, |fault| fault.effect() == Some(Effect::Unknown)).await;
+    let written = actors
+        .write(actor, commit, (|fault| fault.effect() == Some(Effect::Unknown), arrives_within))
+        .await;
     written.map_err(|error| Fault::new(&codes::INSTANCE_MISSING, error.text))?
 }
 

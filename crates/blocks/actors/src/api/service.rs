@@ -15,7 +15,7 @@ use outrigger_work::{LEASE, RETRY_DELAY};
 use prost::Message as _;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, Weak, atomic::Ordering::Relaxed},
+    sync::{Arc, Mutex, OnceLock, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use tokio::sync::watch;
@@ -41,6 +41,8 @@ pub(crate) struct Service {
     /// The open streams of the app. The latest gets the callbacks.
     pub(super) streams: watch::Sender<Vec<(Arc<StreamApp>, Types)>>,
     health: Mutex<HealthWatch>,
+    /// The state store that actors have used. It stays, since the app has their state in memory.
+    pub(super) store: OnceLock<String>,
 }
 
 /// The process and the app in the name of a member, and the name of its service in that process.
@@ -67,7 +69,7 @@ impl Service {
         );
         actors.standby = Some(host.standby.subscribe());
         let is_asked = host.settings.app.port.is_some() && HttpApp::is_asked(host);
-        let (attached, stay, health, leaving, streams) = Default::default();
+        let (attached, stay, health, leaving, streams, store) = Default::default();
         let service = Arc::new(Self {
             actors,
             leaving,
@@ -76,6 +78,7 @@ impl Service {
             types: watch::Sender::new((!is_asked).then(Types::new)),
             streams,
             health,
+            store,
         });
         host.directory.serve(name, Arc::downgrade(&service) as _);
         service
@@ -83,6 +86,30 @@ impl Service {
 
     pub(crate) fn of(host: &Host) -> Option<&Arc<Self>> {
         host.part().get()
+    }
+
+    pub(crate) fn warn_of_new_store(&self, host: &Host) {
+        let named = super::operation::store_name(host);
+        if let Some(used) = self.store.get().filter(|it| **it != named) {
+            tracing::warn!(
+                "actors keep the state store {used} until a restart, and then use {named}"
+            );
+        }
+    }
+
+    async fn warn_of_other_apps(&self, types: Vec<String>) {
+        let shared = &self.actors.shared;
+        for r#type in types {
+            let members = shared.slots(&r#type).status().await.unwrap_or_default().members;
+            let mut apps = members.iter().map(|it| parts_of(&it.name)[1]);
+            if let Some(other) = apps.find(|it| *it != parts_of(&shared.member)[1]) {
+                tracing::warn!(
+                    r#type,
+                    other,
+                    "another app hosts this actor type too; an actor that moves between them finds another state"
+                );
+            }
+        }
     }
 
     /// Hosts the actors of an app that listens.
@@ -170,6 +197,9 @@ impl Service {
         }
         self.types.send_replace(Some(types.clone()));
         let health = locked(&self.health).clone();
+        let warning = stay.run_until_cancelled(Box::pin(
+            self.warn_of_other_apps(types.keys().cloned().collect()),
+        ));
         let watching = async {
             tokio::select! {
                 biased;
@@ -188,7 +218,7 @@ impl Service {
                 Box::pin(self.actors.host(app, types, stay.clone())).await;
             }
         };
-        tokio::join!(biased; watching, hosting);
+        tokio::join!(biased; watching, hosting, warning);
         stop.run_until_cancelled(world.sleep(RETRY_DELAY / 5)).await;
     }
 

@@ -32,6 +32,8 @@ use tonic::{Code, Status, Streaming};
 
 /// How many requests wait for the stream to take them.
 const QUEUED_MAX: usize = 64;
+/// For how long the SDKs let their handlers go on once they have closed the stream.
+const HANDLERS_GRACE: Duration = Duration::from_secs(5);
 /// The most streams of one app.
 const STREAMS_MAX: usize = 64;
 
@@ -260,6 +262,9 @@ impl App for StreamApp {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
             let result = self.send(fresh_id(&*host.world), actor, request, chain).await;
+            if result.as_ref().is_err_and(|error| error.cause() == Cause::Unanswered) {
+                host.world.sleep(HANDLERS_GRACE).await;
+            }
             metrics::asked(&host.metrics, actor.0, request, &result);
             result
         })

@@ -13,7 +13,8 @@ use outrigger_actors::{
 };
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::{
-    CommitError, KeySpace, Level, Space, StoreFault, TransactError, Tx, Write, memory::Memory,
+    CommitError, KeySpace, Level, Space, StoreFault, TransactError, Tx, Write,
+    limits::TRANSACTION_AGE_MAX, memory::Memory,
 };
 use outrigger_sim::simulation::{Node, Process};
 use outrigger_work::{LEASE, planted::Bug};
@@ -128,7 +129,13 @@ impl Machine {
                     .map_err(TransactError::into_error);
                 done.map_err(|fault| fault.is_uncertain())?.0.then_some(()).ok_or(false)
             };
-            actors.write(("Counter", &written), commit, |is_uncertain| *is_uncertain).await
+            actors
+                .write(
+                    ("Counter", &written),
+                    commit,
+                    (|is_uncertain| *is_uncertain, TRANSACTION_AGE_MAX),
+                )
+                .await
         };
         if run_in(&process, saving).await? != Ok(Ok(())) {
             stage.findings.count("a refused write");

@@ -260,8 +260,12 @@ impl Cart {
             let held = space.transact(Deadline::after(&**space.world(), 5 * SECOND), holds).await;
             held.is_ok_and(|(is_owned, _)| is_owned).then_some(()).ok_or(())
         };
-        let is_saved = Box::pin(self.actors.upgrade()?.write((TYPE, &spec.id), commit, |()| false))
-            .await
+        let is_saved = Box::pin(self.actors.upgrade()?.write(
+            (TYPE, &spec.id),
+            commit,
+            (|()| false, Duration::ZERO),
+        ))
+        .await
             == Ok(Ok(()));
         if !is_saved && !ledger.has_faults_since(Duration::ZERO) {
             ledger.broken(format!("the write of {name} is refused"));
