@@ -26,7 +26,7 @@ const TESTED: [&str; 5] =
 const OPTIMISED: [&str; 4] =
     ["outrigger-kernel", "outrigger-keyspace", "outrigger-engine-local", "outrigger-sim"];
 /// Dependencies that are not optimised in tests, because that takes longer than the tests spend in them.
-const UNOPTIMISED: &str = "apache-avro async-nats aws-lc-sys cel dapr-durabletask fancy-regex hickory-proto hickory-resolver jiff \
+const UNOPTIMISED: &str = "apache-avro async-nats aws-lc-sys cel fancy-regex hickory-proto hickory-resolver jiff \
     jsonschema nix openraft openssl-sys prost-reflect rdkafka rdkafka-sys redis referencing scylla scylla-cql-core time x509-cert \
     x509-parser zstd-sys";
 /// The `rustdoc` test options that take a value.
