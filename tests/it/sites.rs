@@ -138,10 +138,25 @@ fn three_distant_sites_write_while_one_is_cut_off_and_converge() -> Result<()> {
 }
 
 #[test]
+fn two_names_for_the_site_of_one_store_are_a_problem() -> Result<()> {
+    let pair = Pair::new()?;
+    let _eu = pair.eu(&[]).ready()?;
+    let stage = site("stage", (ports::free(), "us"), &[]).data(pair.1[0].path()).ready()?;
+    eventually("the problem", || {
+        stage.get("/v1.0-alpha1/problems").ok()?.text().contains("calls this site eu").then_some(())
+    });
+    Ok(())
+}
+
+#[test]
 fn siblings_are_announced_and_resolved_by_their_etag() -> Result<()> {
     let (pair, app) = (Pair::new()?, App::subscriber("pubsub", &["conflicts"])?);
     let settings = [("conflicts", "siblings"), ("conflictTopic", "pubsub/conflicts")];
-    let here = save(&pair.us(&settings).ready()?, "cart", json!(["milk"]))?;
+    let alone = pair.us(&settings).ready()?;
+    // A value that its own site has replaced is no conflict of its own.
+    save(&alone, "cart", json!(["tea"]))?;
+    let here = save(&alone, "cart", json!(["milk"]))?;
+    drop(alone);
     let eu = pair.eu(&settings).app_port(app.port).ready()?;
     save(&eu, "cart", json!(["eggs"]))?;
     let us = pair.us(&settings).ready()?;

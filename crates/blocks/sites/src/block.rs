@@ -17,6 +17,7 @@ use outrigger_server::{
 use outrigger_state::Store;
 use outrigger_work::{Slot, Slots};
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
@@ -50,6 +51,7 @@ pub(crate) struct Shared {
     pub(crate) prefix: String,
     conflict_topic: Option<(String, String)>,
     status: Mutex<Option<SiteStatus>>,
+    disagreement: Mutex<Option<String>>,
     started: Mono,
     stop: CancellationToken,
     stopped: CancellationToken,
@@ -80,6 +82,7 @@ impl ReplicatedComponent {
             prefix,
             conflict_topic,
             status: Mutex::default(),
+            disagreement: Mutex::default(),
             started,
             stop,
             stopped,
@@ -118,9 +121,11 @@ impl Shared {
                     .await;
             }
         };
-        let (slots, own) = (Slots::new(&site.space, "site links", store, 1), async {
-            futures_util::join!(self.network.listen(site), self.watch(&host))
-        });
+        let member = format!("{:016x} {}", site.world().random(), self.topology());
+        let slots = Slots::new(&site.space, "site links", store, 1).with_member(&member);
+        let own = async {
+            futures_util::join!(self.network.listen(site), self.watch(&host), self.compare(&slots))
+        };
         futures_util::join!(
             Box::pin(slots.run(self.stop.cancelled(), links)),
             Box::pin(announcing),
@@ -142,6 +147,41 @@ impl Shared {
             tracing::warn!(
                 "{store} is empty, and the embedded store has keys under its name: outrigger state copy embedded:{store} {store} takes them over"
             );
+        }
+    }
+
+    /// The name of the site, and a hash of those of its peers.
+    fn topology(&self) -> String {
+        let settings = &self.site.settings;
+        let peers: BTreeSet<_> = settings.peers.iter().collect();
+        let hash = format!("{peers:?}")
+            .bytes()
+            .fold(0_u64, |hash, it| hash.wrapping_mul(131).wrapping_add(it.into()));
+        format!("{:.100} {hash:x}", settings.site)
+    }
+
+    /// Notes whether another runtime has other settings for the same data. Any of them may be the one that makes the connections.
+    async fn compare(&self, slots: &Slots) -> Infallible {
+        let (own, store, site) =
+            (self.topology(), &self.site.settings.store, &self.site.settings.site);
+        loop {
+            let members = slots.status().await.unwrap_or_default().members;
+            let others = members
+                .iter()
+                .filter_map(|it| Some(it.name.split_once(' ')?.1))
+                .filter(|it| *it != own);
+            let found = others.filter_map(|it| it.split(' ').next()).max_by_key(|it| it != site).map(|other| match other == site {
+                true => format!("another runtime has other peers for {store}, and only one list is used"),
+                false => format!("another runtime calls this site {other} for {store}; both have the same data, writer and resets"),
+            });
+            let known = std::mem::replace(
+                &mut *self.disagreement.lock().unwrap_or_else(PoisonError::into_inner),
+                found.clone(),
+            );
+            if let Some(what) = found.filter(|it| known.as_ref() != Some(it)) {
+                tracing::warn!("{what}");
+            }
+            self.site.world().sleep(PATIENCE.0 / 3).await;
         }
     }
 
@@ -201,7 +241,12 @@ impl Shared {
                 .cause("a clock of this site has been ahead, and the time of a store never goes back")
                 .next("wait, or start this site with a new data folder")
         });
-        problems.chain(clock).collect()
+        let disagreement = self.disagreement.lock().unwrap_or_else(PoisonError::into_inner).clone().map(|what| {
+            ListedProblem::new(Severity::Error, "site-settings-differ", &app, what)
+                .cause("components of one name are one store, in all apps and namespaces that share Outrigger's store")
+                .next("give them the same site and peers, or another name")
+        });
+        problems.chain(clock).chain(disagreement).collect()
     }
 }
 

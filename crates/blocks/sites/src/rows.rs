@@ -211,12 +211,16 @@ impl Site {
     pub async fn versions(&self, row: &Row) -> Result<Vec<Version>, crate::SiteError> {
         let versions = self.read(std::slice::from_ref(row)).await?.0.pop().unwrap_or_default();
         let version = |it: &Stored| Version {
-            dot: (it.origin.id, it.origin.revision),
+            dot: dot(it),
             site: it.origin.site.clone(),
             item: item(it, etag(&versions)),
         };
         Ok(versions.iter().map(version).collect())
     }
+}
+
+fn dot(version: &Stored) -> (u64, u64) {
+    (version.origin.id, version.origin.revision)
 }
 
 impl Rows<'_> {
@@ -267,9 +271,15 @@ impl Rows<'_> {
         }
     }
 
+    fn losers(&self, row: &Row) -> BTreeSet<(u64, u64)> {
+        let versions = self.of(row).nth(1).map(|_| self.site.distinct(self.live(row)));
+        versions.iter().flatten().skip(1).map(dot).collect()
+    }
+
     /// Applies a write of another site. Its rows have been read.
     pub(crate) fn apply(&mut self, Entry { origin, changes, .. }: &Entry) {
         for change in changes {
+            let lost = self.losers(&change.row);
             let replaced = self
                 .of(&change.row)
                 .filter(|it| change.replaced.covers(&it.origin))
@@ -281,6 +291,19 @@ impl Rows<'_> {
                 .for_each(|id| self.remove(&change.row, id));
             if let Some(content) = &change.content {
                 self.insert(&change.row, origin.clone(), content.clone());
+            }
+            // A site that writes a key again and again has one conflict with each value that it has not seen.
+            let kept: Vec<_> = self.of(&change.row).map(dot).collect();
+            let is_outdated = |it: &mut Conflict| {
+                it.row == change.row
+                    && it
+                        .versions
+                        .iter()
+                        .all(|it| it.origin.id == origin.id || kept.contains(&dot(it)))
+            };
+            if self.conflicts.extract_if(.., is_outdated).count() > 0
+                || change.content.is_some() && !self.losers(&change.row).is_subset(&lost)
+            {
                 self.check(&change.row);
             }
         }

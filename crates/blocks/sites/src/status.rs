@@ -56,10 +56,11 @@ impl Site {
             .filter(|at| *at > 0);
         let is_connected = now.since(Wall(at_ms)) < CONNECTED_WITHIN;
         let cause = match heard.cause {
-cause if !cause.is_empty() => cause,
-_ if heard.at_ms == 0 => "it has not connected".to_owned(),
-_ => "nothing has been confirmed for ten seconds; a large write or a copy may be under way".to_owned(),
-};
+            cause if !cause.is_empty() => cause,
+            _ if heard.at_ms == 0 => "it has not connected".to_owned(),
+            _ => "it has confirmed nothing lately; a large write or a copy may be under way"
+                .to_owned(),
+        };
         Ok(PeerStatus {
             site: name.to_owned(),
             connected: is_connected,
