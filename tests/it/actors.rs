@@ -113,6 +113,17 @@ fn calls_and_state_are_as_the_sdks_expect() -> Result<()> {
 }
 
 #[test]
+fn a_sharded_store_serves_the_app_but_not_its_actors() -> Result<()> {
+    let settings = [("shards", "embedded:a"), ("actorStateStore", "true")];
+    let store = outrigger_tests::components::component("orders", "state.sharded", "v1", &settings);
+    let node = Start::sidecar("shop").resource("store.yaml", &store).ready()?;
+    assert_eq!(node.get("/v1.0/state/orders/k")?.status, 204);
+    let refused = node.get("/v1.0/actors/Cart/7/state/count")?;
+    ensure!(refused.text().contains("actors cannot use orders"), "{}", refused.text());
+    Ok(())
+}
+
+#[test]
 fn reminders_and_timers_fire_and_operators_see_them() -> Result<()> {
     let data = Folder::new("actors")?;
     let ((shop, app), caller) = (

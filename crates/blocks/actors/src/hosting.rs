@@ -3,7 +3,7 @@
 use crate::{
     Actors, locked,
     ports::App,
-    table::ActorType,
+    table::{Actor, ActorType},
     tables::{ACTIVATIONS, INSTANCES, Nothing, SLOTS, Seen, TYPES},
     turn::Wait,
 };
@@ -132,6 +132,36 @@ impl Actors {
             }
         }
         locked(&self.hostings).clear();
+    }
+
+    /// Follows [`Actors::host`] when the runtime stops. If a turn that goes on calls an actor that has no host any more, this hosts
+    /// the types again, without reminders, until those turns have ended.
+    pub async fn finish_turns(
+        &self,
+        app: (Arc<dyn App>, &str),
+        types: BTreeMap<String, TypeSettings>,
+    ) {
+        let (world, ended) = (self.shared.world(), CancellationToken::new());
+        let (stopped, hosted) = (world.mono(), locked(&self.types).clone());
+        let has_turn = |of: &Arc<ActorType>| {
+            let open = |_: &Arc<str>, actor: &Actor| {
+                actor.turn().filter(|it| !it.is_late && it.since <= stopped).map(drop)
+            };
+            (0..SLOTS).any(|slot| !of.select(slot, open).is_empty())
+        };
+        let ending = async {
+            while hosted.values().any(has_turn) {
+                world.sleep(Duration::from_millis(50)).await;
+            }
+            ended.cancel();
+        };
+        let hosting = async {
+            if ended.run_until_cancelled(self.missed.notified()).await.is_some() {
+                self.shared.is_finishing.store(true, Relaxed);
+                Box::pin(self.host(app, types, ended.clone())).await;
+            }
+        };
+        tokio::join!(biased; ending, hosting);
     }
 
     /// Notes that the app's process has ended, so that the next one has no actor in memory.

@@ -14,7 +14,8 @@ use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
 use outrigger_work::{Limit, RETRY_DELAY, Scan, TimeUnit, Timers, until_done};
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex},
+    future::pending,
+    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use tokio::sync::Notify;
@@ -147,6 +148,9 @@ impl Actors {
 impl ActorType {
     /// Fires the reminders of a slot as they become due, one at a time for each actor.
     pub(crate) async fn fire_reminders(self: &Arc<Self>, tenure: &Arc<Tenure>) {
+        if self.shared.is_finishing.load(Relaxed) {
+            return pending().await;
+        }
         let mut timers = Timers::new(
             &self.shared.space,
             &DUE,

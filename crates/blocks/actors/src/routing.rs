@@ -20,7 +20,7 @@ use std::{
     sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// How long a message waits for a host: if its type has never had one, and otherwise.
 const HOST_WAITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(30));
@@ -41,6 +41,8 @@ pub struct Actors {
     /// Those that are hosted now.
     pub(crate) hostings: Mutex<Vec<(Arc<ActorType>, Arc<Hosting>)>>,
     pub(crate) is_app_new: AtomicBool,
+    /// Tells that a message has found no host for a type that has been hosted here.
+    pub(crate) missed: Notify,
     pub(crate) standby: Option<watch::Receiver<bool>>,
 }
 
@@ -74,9 +76,10 @@ impl Actors {
             lease,
             doubts: 0.into(),
             tasks: Drain::default(),
+            is_finishing: false.into(),
         });
-        let (placements, types, hostings, is_app_new) = Default::default();
-        Self { shared, peers, placements, types, hostings, is_app_new, standby: None }
+        let (placements, types, hostings, is_app_new, missed) = Default::default();
+        Self { shared, peers, placements, types, hostings, is_app_new, missed, standby: None }
     }
 
     /// Calls a method of the actor with this type and id, wherever it is.
@@ -182,6 +185,10 @@ impl Actors {
         let Some(member) = owners.by_slot.get(&slot_of(&message.id)) else {
             if owners.status.slots.is_empty() {
                 *wait = HOST_WAITS.0;
+            } else if owners.status.members.is_empty()
+                && locked(&self.types).contains_key(actor_type)
+            {
+                self.missed.notify_waiters();
             }
             return Err(Cause::Moved.because(
                 "no running app of this namespace hosts the type; see outrigger actor list",

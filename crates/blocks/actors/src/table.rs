@@ -14,7 +14,10 @@ use outrigger_server::storage_name;
 use outrigger_work::{Drain, Slots};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, atomic::AtomicU32},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicU32},
+    },
     time::Duration,
 };
 use tokio_util::sync::DropGuard;
@@ -35,6 +38,8 @@ pub(crate) struct Shared {
     /// Grows whenever the app may have restarted.
     pub(crate) doubts: AtomicU32,
     pub(crate) tasks: Drain,
+    /// Whether the runtime stops, and hosts actors only for the calls of its last turns.
+    pub(crate) is_finishing: AtomicBool,
 }
 
 impl Shared {

@@ -68,6 +68,10 @@ impl App for Shop {
                         .await;
                 }
                 "deactivate" if id == "fatal" => return Err(Cause::Unanswered.because("reset")),
+                "nest" => {
+                    self.pass(3).await;
+                    return self.actors.call(("Cart", "other"), call("0")).await;
+                }
                 "fail" => return Err(Cause::Failed.because("no")),
                 "crash" => return Err(Cause::Unanswered.because("reset")),
                 "renew" => drop(self.remind(name, None).await),
@@ -237,6 +241,20 @@ async fn a_deactivation_that_ends_the_app_is_not_repeated() {
     shop.actors.call(("Cart", "fatal"), call("0")).await.unwrap();
     shop.pass(30).await;
     assert_eq!(shop.seen(), "0 deactivate");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_host_serves_the_calls_of_its_last_turns() {
+    let shop = Shop::new(None);
+    let stop = shop.host(TypeSettings::default());
+    let stopping = async {
+        shop.pass(1).await;
+        stop.cancel();
+        shop.pass(1).await;
+        let types = [(CART.0.to_owned(), TypeSettings::default())].into();
+        shop.actors.finish_turns((Arc::clone(&shop) as _, "here"), types).await;
+    };
+    assert_eq!(tokio::join!(biased; shop.ask("nest"), stopping).0, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

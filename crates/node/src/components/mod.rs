@@ -418,6 +418,9 @@ impl Builder<'_> {
         if settings.switch("actorStateStore")? == Some(true) {
             self.built.insert(name.clone(), Arc::new(outrigger_actors::api::ActorStore));
         }
+        if sharded::is_sharded(component) || replicated::is_replicated(component) {
+            self.built.insert(name.clone(), Arc::new(outrigger_actors::api::SpreadStore));
+        }
         let durability = durability(component, settings, backend)?;
         let prefix = self.state_prefix(name, settings, backend)?;
         let start = prefix.start(&self.app.id, &self.app.namespace, name);

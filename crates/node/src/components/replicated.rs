@@ -29,10 +29,6 @@ impl Builder<'_> {
         settings: &Settings<'_>,
         (prefix, encryption): (String, Encryption),
     ) -> Result<Arc<dyn ExternalStore>, Failure> {
-        if settings.switch("actorStateStore")? == Some(true) {
-            let why = "an actor would be active at each site, and one would overwrite the other; give actors a store of their own";
-            return Err(settings.unusable("actorStateStore", why).into());
-        }
         let site = Some(settings.required("site")?.trim()).filter(|it| is_name(it));
         let site = site
             .ok_or_else(|| settings.malformed("site", "a name of letters, digits and hyphens"))?;

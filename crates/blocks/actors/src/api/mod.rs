@@ -20,7 +20,7 @@ pub(crate) mod service;
 mod stream;
 mod times;
 
-pub use operation::{ActorPolicy, ActorStore};
+pub use operation::{ActorPolicy, ActorStore, SpreadStore};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

@@ -46,6 +46,12 @@ pub struct ActorStore;
 
 impl Component for ActorStore {}
 
+/// Marks a state store with shards or sites. A move leaves the keys of actors behind, and an actor would be active at each site.
+#[derive(Debug)]
+pub struct SpreadStore;
+
+impl Component for SpreadStore {}
+
 /// The policy of the calls to the type of its name; with an empty name, to all other types.
 #[derive(Debug)]
 pub struct ActorPolicy {
@@ -237,6 +243,10 @@ pub(super) fn state<'a>(
     check(actor)?;
     let used = &find(host)?.store;
     let name = used.get().cloned().unwrap_or_else(|| store_name(host));
+    if host.components.load().of::<SpreadStore>().contains_key(&name) {
+        let message = format!("actors cannot use {name}, since it is sharded or replicated");
+        return Err(Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message));
+    }
     let scope = Scope::open(host, trace, &name, &[actor.0, actor.1, ""].join(KEY_SEPARATOR))
         .map_err(|fault| {
             let message = format!("actors have no state store: {}", fault.message());

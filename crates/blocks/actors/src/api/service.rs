@@ -215,7 +215,10 @@ impl Service {
                     types = types.keys().cloned().collect::<Vec<_>>().join(", "),
                     "the app hosts actors"
                 );
-                Box::pin(self.actors.host(app, types, stay.clone())).await;
+                Box::pin(self.actors.host(app.clone(), types.clone(), stay.clone())).await;
+                if self.leaving.is_cancelled() {
+                    Box::pin(self.actors.finish_turns(app, types)).await;
+                }
             }
         };
         tokio::join!(biased; watching, hosting, warning);
