@@ -429,9 +429,15 @@ fn a_new_site_says_that_it_catches_up_with_a_log() -> Result<()> {
     let _eu = site("eu", (pair.0, &format!("us=127.0.0.1:{through}")), &[])
         .data(pair.1[0].path())
         .ready()?;
-    let us = site("us", (back, "eu"), &[]).ready()?;
+    let us = site("us", (back, "eu, ap"), &[]).ready()?;
     let status = || us.get("/v1.0-alpha1/sites/carts").map(|it| it.json()["catchingUpWith"].take());
     eventually("the peer", || status().ok().filter(|it| it == "eu"));
+    let ap = site("ap", (ports::free(), &format!("us=127.0.0.1:{back}")), &[]).ready()?;
+    let behind = eventually("the site behind it", || {
+        Some(ap.get("/v1.0-alpha1/sites/carts").ok()?.json())
+            .filter(|it| it["peers"][0]["connected"] == true)
+    });
+    assert!(behind["catchingUpWith"] == "us" || ap.get("/v1.0/state/carts/k")?.status == 200);
     read(&us, "/v1.0/state/carts/k", &written);
     assert_eq!(status()?, Value::Null);
     Ok(())

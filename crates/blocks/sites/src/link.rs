@@ -66,6 +66,9 @@ pub(crate) struct Hello {
     /// The settings that should be the same at all sites.
     #[prost(string, tag = "7")]
     rules: String,
+    /// What the sender is still catching up with at its other peers.
+    #[prost(message, optional, tag = "8")]
+    awaited: Option<Vector>,
 }
 
 /// The next entries of the log that the follower lacks, perhaps none, and how far the log was read for them.
@@ -130,7 +133,10 @@ impl Link {
 }
 
 impl Site {
-    fn hello(&self, view: &View, follows: bool) -> Body {
+    fn hello(&self, view: &View, peer: &str, follows: bool) -> Body {
+        let mut awaited = Vector::default();
+        let others = self.settings.peers.iter().filter(|it| *it != peer);
+        others.filter_map(|it| view.state.first_met.get(it)).for_each(|it| awaited.join(it));
         let (store, site) = (self.settings.store.clone(), self.settings.site.clone());
         Body::Hello(Hello {
             protocol: PROTOCOL,
@@ -140,6 +146,7 @@ impl Site {
             vector: view.context(),
             follows,
             rules: self.rules(),
+            awaited: Some(awaited),
         })
     }
 
@@ -157,7 +164,7 @@ impl Site {
         link: &mut Link,
         expected: Option<&str>,
     ) -> Result<(Hello, View), SiteError> {
-        let Body::Hello(peer) = link.receive().await? else { return Err(unexpected()) };
+        let Body::Hello(mut peer) = link.receive().await? else { return Err(unexpected()) };
         let (view, own, name) = (self.look().await?, &self.settings, &peer.site);
         Err(SiteError::Link(if peer.protocol != PROTOCOL {
             format!("the site {name:.100} is of a release that speaks another protocol")
@@ -181,6 +188,8 @@ impl Site {
             if peer.rules != self.rules() {
                 tracing::warn!(store = own.store, peer = name, here = self.rules(), there = %format!("{:.200}", peer.rules), "two sites have different settings");
             }
+            // A site has not caught up with a peer that has not caught up itself.
+            peer.vector.join(&peer.awaited.take().unwrap_or_default());
             self.note_met(&peer).await?;
             return Ok((peer, view));
         }))
@@ -211,7 +220,7 @@ impl Site {
     pub async fn call(&self, mut link: Link, peer: &str, follows: bool) -> SiteError {
         let using = async {
             let view = self.look().await?;
-            link.send(self.hello(&view, follows)).await?;
+            link.send(self.hello(&view, peer, follows)).await?;
             let (hello, _) = self.greeted(&mut link, Some(peer)).await?;
             self.exchange(&mut link, &hello, (view.id, follows)).await
         };
@@ -225,7 +234,7 @@ impl Site {
         let using = async {
             let (hello, view) = self.greeted(&mut link, None).await?;
             followed = (!hello.follows).then(|| hello.site.clone());
-            link.send(self.hello(&view, !hello.follows)).await?;
+            link.send(self.hello(&view, &hello.site, !hello.follows)).await?;
             self.exchange(&mut link, &hello, (view.id, !hello.follows)).await
         };
         let Err(error) = Box::pin(using).await;
