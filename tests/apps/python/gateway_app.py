@@ -42,7 +42,8 @@ async def mine(request):
     return web.Response(text=request.headers["outrigger-subject"])
 
 
-async def say(message, _):
+async def say(message, context):
+    context.set_trailing_metadata([("cursor", "7")])
     return message
 
 
@@ -70,6 +71,7 @@ async def use_http(client):
         while (await client.get(path)).status != 200:
             await asyncio.sleep(0.1)
     assert await (await client.get("/words/a%20b")).json() == {"text": "a b"}
+    assert (await client.get("/words/a")).headers["grpc-trailer-cursor"] == "7"
 
     async with client.ws_connect("/socket", protocols=["chat"]) as ws:
         assert (ws.protocol, await ws.receive_str()) == ("chat", "welcome")

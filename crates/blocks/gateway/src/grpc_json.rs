@@ -13,6 +13,7 @@ use outrigger_transcoding::{Call, Status, Transcoder};
 
 /// What stands before the name of gRPC metadata in a header, as in grpc-gateway.
 const METADATA: &str = "grpc-metadata-";
+const TRAILER: &str = "grpc-trailer-";
 
 /// The response of a call that has not ended yet.
 struct Messages {
@@ -48,6 +49,17 @@ fn json(status: StatusCode, content: Body) -> Reply {
 fn is_protocol(name: &HeaderName) -> bool {
     ["grpc-", "content-", "accept"].iter().any(|it| name.as_str().starts_with(it))
         && name != header::ACCEPT_LANGUAGE
+}
+
+/// The app's metadata, as headers for the client.
+fn prefixed(prefix: &str, metadata: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+    let own = metadata.iter().filter(|(name, _)| {
+        !is_protocol(name) && !crate::client::is_reserved(name) && *name != header::DATE
+    });
+    own.filter_map(|(name, value)| {
+        Some((HeaderName::try_from(format!("{prefix}{name}")).ok()?, value.clone()))
+    })
+    .collect()
 }
 
 fn metadata(mut headers: HeaderMap) -> HeaderMap {
@@ -98,14 +110,7 @@ impl Forward<'_> {
             ..self.call(headers, message)
         };
         let (head, body) = self.send(sent).await?.into_parts();
-        let shown = head.headers.iter().filter(|(name, _)| {
-            !is_protocol(name) && !crate::client::is_reserved(name) && *name != header::DATE
-        });
-        let shown: Vec<_> = shown
-            .filter_map(|(name, value)| {
-                Some((HeaderName::try_from(format!("{METADATA}{name}")).ok()?, value.clone()))
-            })
-            .collect();
+        let mut shown = prefixed(METADATA, &head.headers);
         let (is_stream, mut messages) =
             (call.is_stream, Messages { call, body, ending: head.headers });
         let mut reply = match messages.next().await {
@@ -114,12 +119,17 @@ impl Forward<'_> {
                 body::full(if is_stream { status.line() } else { status.json() }),
             ),
             Ok(None) => json(StatusCode::OK, body::empty()),
-            Ok(Some(first)) if is_stream => json(StatusCode::OK, lines(first, messages)),
+            Ok(Some(first)) if is_stream => {
+                let mut reply = json(StatusCode::OK, lines(first, messages));
+                reply.headers_mut().extend(shown);
+                return Ok(reply);
+            }
             Ok(Some(only)) => match messages.next().await {
                 Ok(_) => json(StatusCode::OK, body::full(only)),
                 Err(status) => json(status.http(), body::full(status.json())),
             },
         };
+        shown.extend(prefixed(TRAILER, &messages.ending));
         reply.headers_mut().extend(shown);
         Ok(reply)
     }
