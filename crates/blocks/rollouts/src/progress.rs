@@ -12,6 +12,8 @@ use std::time::Duration;
 const UNREADY_MAX: Duration = Duration::from_secs(60);
 /// An instance counts as ready for this long after it has said so, which it does every three seconds.
 const READY_FOR: Duration = Duration::from_secs(5);
+/// For how much longer the old version has been ready when the new one counts as absent, and how many absences end the rollout.
+const ABSENCE: (Duration, u32) = (Duration::from_secs(8), 3);
 /// The share of bad outcomes below which a version wins when there is no other to compare it with.
 const ALONE_BAD_MAX: f64 = 0.01;
 /// From this many standard deviations on, a step is not ended yet, until it has this many times its outcomes.
@@ -164,6 +166,8 @@ impl Rollout {
         };
         if !self.is_running() {
             return Next::Wait(String::new());
+        } else if let Some(next) = self.after_absence(seen, now).filter(|_| is_steady) {
+            return Next::Become(Box::new(next));
         } else if is_steady && now.since(new.ready.max(Wall(self.since_ms))) >= patience {
             return back(format!("no instance of it was ready for {} s", patience.as_secs()));
         } else if let Some(worse) = new.counts.compare(&old.counts).find(|it| {
@@ -199,6 +203,34 @@ impl Rollout {
                 ..self.in_phase(Phase::Baking, seen, now)
             })),
             (None, _) => Next::Become(Box::new(self.promoted(seen, now))),
+        }
+    }
+
+    /// Time without a ready instance does not count for a step, and counts against the new version only if the old one is ready.
+    fn after_absence(&self, Seen { new, old, .. }: &Seen, now: Wall) -> Option<Self> {
+        let last = new.ready.max(Wall(self.since_ms));
+        let anew =
+            || Self { is_absent: false, since_ms: now.0, baking_since_ms: now.0, ..self.clone() };
+        if self.phase() == Phase::Waiting {
+            None
+        } else if new.is_ready(now) {
+            self.is_absent.then(anew)
+        } else if old.ready.0 > 0 && !old.is_ready(now) {
+            (now.since(last) >= 3 * READY_FOR).then(anew)
+        } else if self.is_absent
+            || old.ready.since(last) < ABSENCE.0
+            || now.since(last) >= UNREADY_MAX
+        {
+            None
+        } else if self.absences + 1 < ABSENCE.1 {
+            Some(Self { is_absent: true, absences: self.absences + 1, ..self.clone() })
+        } else {
+            Some(
+                self.rolled_back(
+                    format!("it was without a ready instance {} times", ABSENCE.1),
+                    now,
+                ),
+            )
         }
     }
 

@@ -115,9 +115,9 @@ fn a_release_that_is_slow_or_fails_only_while_it_bakes_goes_back() {
 
 #[test]
 fn a_version_without_a_ready_instance_goes_back_unless_the_store_was_away() {
-    let stepping = Rollout { phase: Phase::Stepping.into(), ..plan(&[(5.0, 5)]) };
+    let stepping = Rollout { phase: Phase::Stepping.into(), is_absent: true, ..plan(&[(5.0, 5)]) };
     let next = |rollout: &Rollout, at, is_steady| match rollout.next(
-        &rollout.seen(&reports(0, 1)[..1]),
+        &rollout.seen(&reports(0, at)[..1]),
         Wall(at),
         None,
         is_steady,
@@ -137,6 +137,31 @@ fn a_version_without_a_ready_instance_goes_back_unless_the_store_was_away() {
         [9, 10].map(|it| next(&plan(&[(5.0, 5)]), it * MINUTE, true)),
         [None, Some(Phase::RolledBack)]
     );
+}
+
+/// A step of ten minutes after 200 seconds, in which `is_ready` says when the old and the new version are.
+fn after_absences(is_ready: impl Fn(u64) -> [bool; 2]) -> Rollout {
+    let (mut rollout, mut all) =
+        (Rollout { phase: Phase::Stepping.into(), ..plan(&[(5.0, 10)]) }, reports(0, 0));
+    for second in 1..200 {
+        let ready = all.iter_mut().zip(is_ready(second)).filter(|(_, is_ready)| *is_ready);
+        ready.for_each(|(report, _)| report.ready_ms = second * 1_000);
+        if let Next::Become(next) =
+            rollout.next(&rollout.seen(&all), Wall(second * 1_000), None, true)
+        {
+            rollout = *next;
+        }
+    }
+    rollout
+}
+
+#[test]
+fn a_crash_loop_goes_back_and_one_restart_or_an_outage_of_both_only_takes_time() {
+    assert!(after_absences(|at| [true, at % 18 < 8]).cause().ends_with("3 times"));
+    let restarted = after_absences(|at| [true, !(20..40).contains(&at)]);
+    assert_eq!((restarted.phase(), restarted.since_ms), (Phase::Stepping, 40_000));
+    let outage = after_absences(|at| [!(20..120).contains(&at), !(18..125).contains(&at)]);
+    assert_eq!(outage.phase(), Phase::Stepping);
 }
 
 #[test]
