@@ -124,6 +124,23 @@ fn a_sharded_store_serves_the_app_but_not_its_actors() -> Result<()> {
 }
 
 #[test]
+fn an_app_that_restarts_unseen_is_asked_for_its_types() -> Result<()> {
+    let name = Arc::new(std::sync::Mutex::new("Old"));
+    let named = Arc::clone(&name);
+    let app = App::start(move |it| match it.path.as_str() {
+        "/dapr/config" => Reply::json(&json!({"entities": [*named.lock().unwrap()]})),
+        path => Reply::status(if path.starts_with("/actors/New/") { 200 } else { 404 }),
+    })?;
+    let node = Start::sidecar("shop").app_port(app.port).ready()?;
+    *name.lock().unwrap() = "New";
+    node.post("/v1.0/actors/Old/7/reminders/r", &json!({"dueTime": "0s"}))?;
+    eventually("the new type", || {
+        node.post("/v1.0/actors/New/7/method/m", &json!(1)).ok().filter(|it| it.status == 200)
+    });
+    Ok(())
+}
+
+#[test]
 fn reminders_and_timers_fire_and_operators_see_them() -> Result<()> {
     let data = Folder::new("actors")?;
     let ((shop, app), caller) = (

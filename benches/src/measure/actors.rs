@@ -128,7 +128,9 @@ fn dapr(home: &Folder, folder: &Path) -> Result<[Server; 2]> {
     home.write("dapr/store.yaml", &store.to_string())?;
     let mut command = Command::new(folder.join("daprd"));
     command
-        .args(["--app-id=app", "--log-level=warn", "--resources-path=dapr"]).env("DAPR_COMPONENTS_SOCKETS_FOLDER", home.path().join("sockets")).current_dir(home.path());
+        .args(["--app-id=app", "--log-level=warn", "--resources-path=dapr"])
+        .env("DAPR_COMPONENTS_SOCKETS_FOLDER", home.path().join("sockets"))
+        .current_dir(home.path());
     command.args([
         format!("--app-port={}", app.port),
         format!("--dapr-http-port={http}"),

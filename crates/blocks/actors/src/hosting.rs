@@ -224,7 +224,8 @@ impl ActorType {
         let mut rows = Scan::new(&*snapshot, &ACTIVATIONS, range);
         while let Some(row) = rows.next().await?.filter(|_| !Bug::ForgetActivations.is_planted()) {
             self.visit(&row.key.2).with(|actor| {
-                (actor.is_known, actor.used_at, actor.cut_off_at) = (true, now, Some(now))
+                (actor.is_known, actor.used_at) = (true, now);
+                actor.rare().cut_off_at = Some(now);
             });
         }
         Ok(())
@@ -295,7 +296,8 @@ impl ActorType {
                     let done = CancellationToken::new();
                     let ends = done.clone().drop_guard();
                     self.shared.spawn("idle actor", async move {
-                        turn.visit.with(|actor| actor.timers.clear());
+                        turn.visit
+                            .with(|actor| actor.rare.iter_mut().for_each(|it| it.timers.clear()));
                         if turn.visit.with(|actor| actor.is_known) {
                             turn.deactivate(false).await;
                         }

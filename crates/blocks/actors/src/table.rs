@@ -100,9 +100,15 @@ pub(crate) struct Actor {
     /// [`Shared::doubts`] when the app last showed that it has the actor.
     pub(crate) confirmed: Option<u32>,
     pub(crate) used_at: Mono,
+    pub(crate) busy: Option<Box<Busy>>,
+    pub(crate) rare: Option<Box<Rare>>,
+}
+
+/// What few actors have.
+#[derive(Default)]
+pub(crate) struct Rare {
     /// When a turn may have ended while its handler went on.
     pub(crate) cut_off_at: Option<Mono>,
-    pub(crate) busy: Option<Box<Busy>>,
     /// Each with a number that tells it from earlier ones of its name. It runs until its guard is dropped.
     pub(crate) timers: BTreeMap<String, (u64, DropGuard)>,
 }
@@ -122,6 +128,14 @@ pub(crate) struct Busy {
 impl Actor {
     pub(crate) fn busy(&mut self) -> &mut Busy {
         self.busy.get_or_insert_default()
+    }
+
+    pub(crate) fn rare(&mut self) -> &mut Rare {
+        self.rare.get_or_insert_default()
+    }
+
+    fn timer_count(&self) -> u32 {
+        self.rare.as_ref().map_or(0, |it| it.timers.len() as u32)
     }
 
     pub(crate) fn turn(&self) -> Option<&OpenTurn> {
@@ -153,7 +167,7 @@ impl Drop for Visit {
         actor.busy().visitors -= 1;
         if actor.busy.take_if(|it| it.visitors == 0).is_some()
             && !actor.is_known
-            && actor.timers.is_empty()
+            && actor.timer_count() == 0
         {
             partition.actors.remove(&self.id);
         }
@@ -205,7 +219,7 @@ impl ActorType {
         for partition in &self.partitions {
             for (id, actor) in &locked(partition).actors {
                 let (waiting, timers) =
-                    (actor.busy.as_ref().map_or(0, |it| it.waiting), actor.timers.len() as u32);
+                    (actor.busy.as_ref().map_or(0, |it| it.waiting), actor.timer_count());
                 report.waiting += waiting;
                 report.timers += timers;
                 report.active += u32::from(actor.tenure.is_some());

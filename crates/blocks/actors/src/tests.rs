@@ -305,7 +305,7 @@ async fn a_turn_keeps_its_actor_for_the_drain_time() {
                     .then_some(())
                     .ok_or(())
             };
-            first.actors.write(CART, owned, |()| false).await == Ok(Ok(()))
+            first.actors.write(CART, owned, (|()| false, SECOND)).await == Ok(Ok(()))
         };
         assert_eq!(
             tokio::join!(biased; first.ask("100"), Box::pin(moving), Box::pin(writing)),

@@ -20,18 +20,20 @@ impl ActorType {
         let visit = self.visit(id);
         let tenure = self.tenure(visit.slot).ok_or_else(ActorError::moved)?;
         if timer.job.is_none() {
-            visit.with(|actor| actor.timers.remove(&timer.name));
+            visit.with(|actor| actor.rare().timers.remove(&timer.name));
             return Ok(());
         }
         let (number, stop, now) =
             (self.world().random(), tenure.closed.child_token(), self.world().mono());
         visit.with(|actor| {
-            if actor.timers.len() >= TIMERS_MAX && !actor.timers.contains_key(&timer.name) {
+            if actor.rare().timers.len() >= TIMERS_MAX
+                && !actor.rare().timers.contains_key(&timer.name)
+            {
                 return Err(
                     Cause::Full.because(format!("an actor has at most {TIMERS_MAX} timers"))
                 );
             }
-            actor.timers.insert(timer.name.clone(), (number, stop.clone().drop_guard()));
+            actor.rare().timers.insert(timer.name.clone(), (number, stop.clone().drop_guard()));
             actor.used_at = now;
             Ok(())
         })?;
@@ -46,8 +48,8 @@ impl ActorType {
                 }
             }
             this.visit(&id).with(|actor| {
-                if actor.timers.get(&timer.name).is_some_and(|(known, _)| *known == number) {
-                    actor.timers.remove(&timer.name);
+                if actor.rare().timers.get(&timer.name).is_some_and(|(known, _)| *known == number) {
+                    actor.rare().timers.remove(&timer.name);
                 }
             });
         });

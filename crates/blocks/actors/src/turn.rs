@@ -67,7 +67,8 @@ impl Drop for Turn {
         let now = self.visit.of.world().mono();
         self.visit.with(|actor| {
             if *self.is_unanswered.get_mut() {
-                (actor.is_stale, actor.confirmed, actor.cut_off_at) = (true, None, Some(now));
+                (actor.is_stale, actor.confirmed) = (true, None);
+                actor.rare().cut_off_at = Some(now);
             }
             actor.used_at = now;
             actor.busy().turn.take_if(|turn| {

@@ -82,7 +82,11 @@ impl Actors {
         let now = self.shared.world().mono();
         let is_orphan = visit.with(|actor| {
             actor.turn().is_none()
-                && actor.cut_off_at.is_some_and(|at| now.since(at) < ABANDONED_FOR)
+                && actor
+                    .rare
+                    .as_ref()
+                    .and_then(|it| it.cut_off_at)
+                    .is_some_and(|at| now.since(at) < ABANDONED_FOR)
         });
         let mut writing = Writing { visit: Some(visit), uncertain: None, arrives_within };
         if is_orphan {

@@ -26,7 +26,10 @@ use serde::Serialize;
 use serde_json::{Value, value::RawValue};
 use std::{
     future::pending,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 use tokio::sync::watch;
@@ -35,6 +38,8 @@ use tokio::sync::watch;
 pub(super) const DEPTH: u32 = 32;
 /// How often the app's port is tried: while it is closed, and while the app hosts actors.
 const PROBE_INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// After how many of those tries the app is asked for its types again.
+const PROBES_PER_CONFIG: u64 = 10;
 /// The timeout of the request for the configuration, and how often it is made if the app answers with a server error.
 const CONFIG: (Duration, u32) = (Duration::from_secs(10), 6);
 /// The most bytes of an app's error that are passed on.
@@ -44,6 +49,8 @@ pub(super) struct HttpApp {
     host: Weak<Host>,
     channel: Arc<AppChannel>,
     health: HealthWatch,
+    /// Whether a reminder has failed, perhaps since the app no longer has its type.
+    has_failed: AtomicBool,
 }
 
 any_case! {
@@ -146,7 +153,12 @@ impl HttpApp {
 
     pub(super) fn new(host: &Arc<Host>, health: HealthWatch) -> Option<Arc<Self>> {
         let channel = host.app.clone().filter(|_| Self::is_asked(host))?;
-        Some(Arc::new(Self { host: Arc::downgrade(host), channel, health }))
+        Some(Arc::new(Self {
+            host: Arc::downgrade(host),
+            channel,
+            health,
+            has_failed: false.into(),
+        }))
     }
 
     pub(super) fn instance(&self) -> String {
@@ -164,18 +176,8 @@ impl HttpApp {
         let mut failures = 0;
         loop {
             until_health(&self.health, Health::Healthy).await;
-            let due = Deadline::after(&*host.world, CONFIG.0);
-            let asking = async {
-                let request =
-                    http::Request::get("/dapr/config").body(body::empty()).unwrap_or_default();
-                let (head, content) = self.channel.probe(request, due).await?.into_parts();
-                Ok::<_, CallError>((
-                    head.status,
-                    body::collect(content, host.settings.max_body_bytes).await.unwrap_or_default(),
-                ))
-            };
-            match within(&*host.world, due, asking).await {
-                Ok(Ok((StatusCode::OK, content))) => {
+            match self.ask_config(&host).await {
+                Some(Ok((StatusCode::OK, content))) => {
                     let config = parse::<Config<'_>>(&content).inspect_err(|fault| {
                         if content.windows(10).any(|it| it.eq_ignore_ascii_case(b"\"entities\"")) {
                             tracing::error!(%fault, "the app's response to /dapr/config cannot be read, so it hosts no actors");
@@ -183,12 +185,12 @@ impl HttpApp {
                     });
                     return config.map(|it| it.types()).unwrap_or_default();
                 }
-                Ok(Ok((status, _)))
+                Some(Ok((status, _)))
                     if !status.is_server_error() || status == StatusCode::NOT_IMPLEMENTED =>
                 {
                     return Types::new();
                 }
-                Ok(Err(CallError::Connect { .. })) => {
+                Some(Err(CallError::Connect { .. })) => {
                     self.channel.wait_until_open(PROBE_INTERVALS.0).await
                 }
                 _ if failures == CONFIG.1 => {
@@ -204,16 +206,35 @@ impl HttpApp {
         }
     }
 
-    /// Waits until nothing listens at the port of an app that `has_actors`.
-    pub(super) async fn until_closed(&self, has_actors: bool) {
-        let Some(world) =
-            self.host.upgrade().filter(|_| has_actors).map(|host| Arc::clone(&host.world))
-        else {
+    /// `None` if the app does not answer in time.
+    async fn ask_config(&self, host: &Host) -> Option<Result<(StatusCode, Bytes), CallError>> {
+        let due = Deadline::after(&*host.world, CONFIG.0);
+        let asking = async {
+            let request =
+                http::Request::get("/dapr/config").body(body::empty()).unwrap_or_default();
+            let (head, content) = self.channel.probe(request, due).await?.into_parts();
+            Ok((
+                head.status,
+                body::collect(content, host.settings.max_body_bytes).await.unwrap_or_default(),
+            ))
+        };
+        within(&*host.world, due, asking).await.ok()
+    }
+
+    /// Waits until nothing listens at the port of an app that has `types`, or it names others after a restart that was too quick to see.
+    pub(super) async fn until_replaced(&self, types: Types) {
+        let Some(host) = self.host.upgrade().filter(|_| !types.is_empty()) else {
             return pending().await;
         };
-        loop {
-            world.sleep(PROBE_INTERVALS.1).await;
+        for count in 1_u64.. {
+            host.world.sleep(PROBE_INTERVALS.1).await;
             if self.channel.refuses_connections().await {
+                return;
+            } else if (self.has_failed.swap(false, Relaxed)
+                || count.is_multiple_of(PROBES_PER_CONFIG))
+                && let Some(Ok((StatusCode::OK, content))) = self.ask_config(&host).await
+                && parse::<Config<'_>>(&content).is_ok_and(|it| it.types() != types)
+            {
                 return;
             }
         }
@@ -253,17 +274,19 @@ impl HttpApp {
             cause.because(error.to_string())
         });
         let (head, content) = response?.into_parts();
-        let body =
-            body::collect(content, host.settings.max_body_bytes).await.map_err(
-                |error| {
-                    match error {
-                body::CollectError::TooLong { .. } => Cause::Failed.because(format!(
-                    "the response of the actor cannot be passed on: {error}; raise --max-body-size"
-                )),
-                body::CollectError::Broken(_) => Cause::Unanswered.because(error.to_string()),
+        let body = match body::collect(content, host.settings.max_body_bytes).await {
+            Ok(body) => body,
+            Err(error @ body::CollectError::Broken(_)) => {
+                return Err(Cause::Unanswered.because(error.to_string()));
             }
-                },
-            )?;
+            Err(error) if matches!(request, Request::Method(_)) => {
+                let why = format!(
+                    "the response of the actor cannot be passed on: {error}; raise --max-body-size"
+                );
+                return Err(Cause::Failed.because(why));
+            }
+            Err(_) => Bytes::new(),
+        };
         let cancels = head.headers.contains_key("x-daprremindercancel");
         let is_error = head.headers.contains_key(super::ERROR_HEADER)
             && !matches!(request, Request::Method(_));
@@ -345,6 +368,9 @@ impl App for HttpApp {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
             let result = self.send(&host, actor, request, chain).await;
+            if result.is_err() && matches!(request, Request::Reminder(..)) {
+                self.has_failed.store(true, Relaxed);
+            }
             metrics::asked(&host.metrics, actor.0, request, &result);
             result
         })

@@ -122,14 +122,9 @@ impl Service {
             while let Some(types) =
                 stop.run_until_cancelled(app.until_configured(&this.types)).await
             {
-                let (instance, has_actors) = (app.instance(), !types.is_empty());
-                this.host(
-                    (Arc::clone(&app) as _, &instance),
-                    types,
-                    &stop,
-                    app.until_closed(has_actors),
-                )
-                .await;
+                let (instance, replaced) =
+                    (app.instance(), Box::pin(app.until_replaced(types.clone())));
+                this.host((Arc::clone(&app) as _, &instance), types, &stop, replaced).await;
             }
         });
     }
