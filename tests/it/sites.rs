@@ -138,6 +138,20 @@ fn three_distant_sites_write_while_one_is_cut_off_and_converge() -> Result<()> {
 }
 
 #[test]
+fn two_sites_with_one_name_are_reported() -> Result<()> {
+    let pair = Pair::new()?;
+    let eu = pair.eu(&[]).ready()?;
+    let _both = (
+        pair.us(&[]).ready()?,
+        site("us", (ports::free(), &format!("eu=127.0.0.1:{}", pair.0)), &[]).ready()?,
+    );
+    wait::within(wait::SOON * 4, "the error", || {
+        eu.log().contains("two running sites are called us").then_some(())
+    });
+    Ok(())
+}
+
+#[test]
 fn two_names_for_the_site_of_one_store_are_a_problem() -> Result<()> {
     let pair = Pair::new()?;
     let _eu = pair.eu(&[]).ready()?;

@@ -60,6 +60,9 @@ impl Site {
                 batch.entries.extend(entries);
                 batch.position = position;
             }
+            if heard.is_some_and(|at| world.mono().since(at) >= NOTED_EVERY.1) {
+                self.check_alone(peer).await?;
+            }
             let vector = loop {
                 let batch = &batch;
                 match self.run(|tx, view| self.apply(tx, view, (peer, id), batch)).await? {
@@ -86,6 +89,16 @@ impl Site {
                 acknowledged = world.mono();
             }
         }
+    }
+
+    /// Ends a link if another store has been followed under the name of its peer since its last batch.
+    async fn check_alone(&self, peer: &Hello) -> Result<(), SiteError> {
+        if self.look().await?.state.positions.get(&peer.site).is_none_or(|it| it.site == peer.id) {
+            return Ok(());
+        }
+        let why = format!("two running sites are called {}: stop or rename one", peer.site);
+        tracing::error!(store = self.settings.store, "{why}");
+        Err(SiteError::Link(why))
     }
 
     async fn apply(
