@@ -141,6 +141,21 @@ fn an_app_that_restarts_unseen_is_asked_for_its_types() -> Result<()> {
 }
 
 #[test]
+fn a_key_keeps_its_slashes() -> Result<()> {
+    let data = Folder::new("actors")?;
+    let (shop, _app) = host(Start::sidecar("shop"), data.path())?;
+    let keys = ["a/b", "a//b", "a/b/", "/a/b"];
+    add(&shop, "7", 0)?;
+    let changes =
+        keys.map(|key| json!({"operation": "upsert", "request": {"key": key, "value": key}}));
+    shop.post("/v1.0/actors/Cart/7/state", &json!(changes))?;
+    for key in keys {
+        assert_eq!(shop.get(&format!("/v1.0/actors/Cart/7/state/{key}"))?.json(), key);
+    }
+    Ok(())
+}
+
+#[test]
 fn reminders_and_timers_fire_and_operators_see_them() -> Result<()> {
     let data = Folder::new("actors")?;
     let ((shop, app), caller) = (

@@ -102,6 +102,13 @@ impl<'a> Exchange<'a> {
         Ok([decode(name)?, decode(key)?])
     }
 
+    /// The decoded rest of the raw path after its first `count` segments, with all its slashes.
+    pub fn path_after(&self, count: usize) -> Result<Cow<'a, str>, Fault> {
+        let after_segment =
+            |rest: &'a str, _| rest.trim_start_matches('/').split_once('/').unwrap_or_default().1;
+        decode((0..count).fold(self.path, after_segment))
+    }
+
     /// The request body that was read; empty before that. What was parsed from it borrows from these bytes.
     #[must_use]
     pub fn content(&self) -> &Bytes {

@@ -127,7 +127,7 @@ async fn get(
     x: &Exchange<'_>,
     request: Request<'_, GetActorState>,
 ) -> Result<Option<WithHeaders<Content>>, Fault> {
-    let [actor_type, id, key] = request.path()?;
+    let ([actor_type, id, _], key) = (request.path()?, x.path_after(5)?);
     let found = operation::state(x.host, x.trace, (&actor_type, &id))?.get(&key, x.deadline).await;
     let found =
         found.map_err(|fault| recoded(&codes::STATE_GET, "error getting actor state", &fault))?;
