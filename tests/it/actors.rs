@@ -141,6 +141,17 @@ fn an_app_that_restarts_unseen_is_asked_for_its_types() -> Result<()> {
 }
 
 #[test]
+fn an_actor_is_deactivated_after_a_save_that_cannot_be_read() -> Result<()> {
+    let data = Folder::new("actors")?;
+    let (shop, app) = host(Start::sidecar("shop"), data.path())?;
+    add(&shop, "7", 0)?;
+    assert_eq!(shop.send("PUT", "/v1.0/actors/Cart/7/state", &[], b"[{")?.status, 400);
+    add(&shop, "7", 0)?;
+    assert!(app.seen().iter().any(|it| it.method == "DELETE"));
+    Ok(())
+}
+
+#[test]
 fn a_key_keeps_its_slashes() -> Result<()> {
     let data = Folder::new("actors")?;
     let (shop, _app) = host(Start::sidecar("shop"), data.path())?;

@@ -93,7 +93,7 @@ fn app(name: &'static str) -> Result<App> {
 /// The paths that the app was called at.
 fn requested_paths(app: &App) -> Vec<String> {
     let paths = app.seen().into_iter().map(|incoming| incoming.path);
-    paths.filter(|path| path != "/dapr/subscribe").collect()
+    paths.filter(|path| !["/dapr/subscribe", "/dapr/config"].contains(&path.as_str())).collect()
 }
 
 fn call(node: &Node, path: &str) -> Result<Response> {

@@ -62,4 +62,4 @@ spec:
 #= 44:142 note OUTR-0135 spec.mtls.tokenValidators has no effect: this build has no control plane -> Remove it.
 #= 47:9 note OUTR-0135 spec.wasm has no effect: this build has no WebAssembly -> Remove it.
 #= 56:17 note OUTR-0135 spec.workflow.stateStore has no effect: this build has no workflows in other stores -> Remove it.
-#= 57:11 note OUTR-0135 spec.actors has no effect: this build has no actors -> Remove it.
+#= 57:11 note OUTR-0135 spec.actors has no effect: this build has no state stores for single actor types -> Remove it.

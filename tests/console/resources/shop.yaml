@@ -7,7 +7,7 @@ spec: {type: pubsub.outrigger, version: v1, metadata: [{name: streams, value: ac
 apiVersion: dapr.io/v1alpha1
 kind: Component
 metadata: {name: orders-db}
-spec: {type: state.outrigger, version: v1, metadata: []}
+spec: {type: state.outrigger, version: v1, metadata: [{name: actorStateStore, value: "true"}]}
 ---
 apiVersion: dapr.io/v1alpha1
 kind: Component

@@ -303,7 +303,9 @@ impl ActorType {
                         }
                         drop(ends);
                     });
-                    done.cancelled().await;
+                    // A slow hook does not hold up the others.
+                    let patience = Deadline::after(world, Duration::from_secs(1));
+                    within(world, patience, done.cancelled()).await.unwrap_or_default();
                 }
             };
             stream::iter(due).for_each_concurrent(DEACTIVATED_AT_ONCE, deactivate).await;

@@ -63,6 +63,13 @@ impl Drop for Writing {
 }
 
 impl Actors {
+    /// Has an actor deactivated before its next turn, since a write of it was refused before [`Actors::write`].
+    pub(crate) fn note_refused_write(&self, (actor_type, id): (&str, &str)) {
+        if let Some(of) = self.hosted(actor_type) {
+            of.visit(id).with(|actor| actor.is_stale = true);
+        }
+    }
+
     /// Runs `commit`, which changes the state of an actor under the condition that it is given. `is_uncertain` tells whether its
     /// error leaves the outcome open; then the actor waits for the time that the commit `arrives_within`.
     ///

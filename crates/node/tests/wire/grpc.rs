@@ -293,7 +293,7 @@ async fn other_services_are_proxied() {
             "ERR_LOCK_STORE_NOT_CONFIGURED",
         ),
         ("/dapr.proto.runtime.v1.Dapr/InvokeBinding", Code::Internal, "ERR_INVOKE_OUTPUT_BINDING"),
-        ("/dapr.proto.runtime.v1.Dapr/InvokeActor", Code::InvalidArgument, "ERR_BAD_REQUEST"),
+        ("/dapr.proto.runtime.v1.Dapr/InvokeActor", Code::Internal, "ERR_ACTOR_RUNTIME_NOT_FOUND"),
     ] {
         let refused = raw(&node, later, None).await.unwrap_err();
         assert_eq!((refused.code(), reason(&refused).as_str()), (code, expected));

@@ -87,13 +87,14 @@ async fn get(
 async fn save(x: Call, request: Request<pb::ExecuteActorStateTransactionRequest>) -> Answer<()> {
     let pb::ExecuteActorStateTransactionRequest { actor_type, actor_id, operations } =
         request.into_inner();
-    let scope = operation::state(&x.host, &x.trace, (&actor_type, &actor_id))?;
+    let refused = |fault| operation::refused_save(&x.host, (&actor_type, &actor_id), fault);
+    let scope = operation::state(&x.host, &x.trace, (&actor_type, &actor_id)).map_err(refused)?;
     let change = |it: pb::TransactionalActorStateOperation| {
         let value = is_upsert(&it.operation_type, &it.key)?
             .then(|| (it.value.unwrap_or_default().value.into(), None));
         scope.change(&it.key, value, None, it.metadata)
     };
-    let changes = operations.into_iter().map(change).collect::<Result<_, _>>()?;
+    let changes = operations.into_iter().map(change).collect::<Result<_, _>>().map_err(refused)?;
     Ok(Response::new(
         operation::save(&x.host, scope, (&actor_type, &actor_id), changes, x.deadline).await?,
     ))

@@ -101,7 +101,8 @@ async fn save(
     request: Request<'_, ExecuteActorStateTransaction>,
 ) -> Result<Empty, Fault> {
     let [actor_type, id] = request.path()?;
-    let scope = operation::state(x.host, x.trace, (&actor_type, &id))?;
+    let refused = |fault| operation::refused_save(x.host, (&actor_type, &id), fault);
+    let scope = operation::state(x.host, x.trace, (&actor_type, &id)).map_err(refused)?;
     let change = |ActorOperation { operation, request, .. }: ActorOperation<'_>| {
         let ActorChange { key, value, etag, metadata, .. } = request.unwrap_or_default();
         let (key, etag) = (key.unwrap_or_default(), etag.filter(|it| !it.is_empty()));
@@ -118,8 +119,11 @@ async fn save(
             metadata.unwrap_or_default().0,
         )
     };
-    let changes =
-        request.json_with(parse_list).await?.into_iter().map(change).collect::<Result<_, _>>()?;
+    let changes = request
+        .json_with(parse_list)
+        .await
+        .and_then(|all| all.into_iter().map(change).collect())
+        .map_err(refused)?;
     operation::save(x.host, scope, (&actor_type, &id), changes, x.deadline).await.map(|()| Empty)
 }
 

@@ -249,7 +249,7 @@ pub(super) fn state<'a>(
     }
     let scope = Scope::open(host, trace, &name, &[actor.0, actor.1, ""].join(KEY_SEPARATOR))
         .map_err(|fault| {
-            let message = format!("actors have no state store: {}", fault.message());
+            let message = format!("actors have no state store: {}", fault.message().trim_end_matches('.'));
             Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message)
         })?;
     used.get_or_init(|| name);
@@ -279,6 +279,12 @@ pub(super) fn is_upsert(operation: &str, key: &str) -> Result<bool, Fault> {
         "upsert" | "delete" => Ok(operation == "upsert"),
         other => Err(malformed(&format!("operation type {other} not supported"))),
     }
+}
+
+/// Passes on why a save is refused early. An SDK may have taken its changes for saved.
+pub(super) fn refused_save(host: &Host, actor: Actor<'_>, fault: Fault) -> Fault {
+    Service::of(host).into_iter().for_each(|service| service.actors.note_refused_write(actor));
+    fault
 }
 
 pub(super) async fn save(
