@@ -249,7 +249,8 @@ pub(super) fn state<'a>(
     }
     let scope = Scope::open(host, trace, &name, &[actor.0, actor.1, ""].join(KEY_SEPARATOR))
         .map_err(|fault| {
-            let message = format!("actors have no state store: {}", fault.message().trim_end_matches('.'));
+            let message =
+                format!("actors have no state store: {}", fault.message().trim_end_matches('.'));
             Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message)
         })?;
     used.get_or_init(|| name);
