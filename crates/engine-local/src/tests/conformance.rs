@@ -9,15 +9,25 @@ use std::sync::{
 };
 use tempfile::TempDir;
 
+/// The folder of the engines, which grows to a gigabyte. Dropped engines close in the background, and a file that one of them
+/// writes meanwhile would keep it from being removed.
+struct Folder(TempDir);
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        (0..100).find(|_| std::fs::remove_dir_all(self.0.path()).is_ok());
+    }
+}
+
 /// A suite, and the temporary folder that holds its engines.
-fn suite(seed: u64) -> (TempDir, Suite) {
+fn suite(seed: u64) -> (Folder, Suite) {
     let folder = tempfile::tempdir().unwrap();
     let (parent, opened) = (folder.path().to_owned(), AtomicU64::new(0));
     let suite = Suite::new(SimWorld::new(seed), move |world| {
         let dir = parent.join(opened.fetch_add(1, Ordering::SeqCst).to_string());
         async move { Local::open(&dir, world, Options::default()).unwrap() as Arc<dyn KeySpace> }
     });
-    (folder, suite)
+    (Folder(folder), suite)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
