@@ -49,7 +49,7 @@ pub use hosting::TypeSettings;
 pub use ports::{
     ActorError, App, Call, Cause, Header, Message, Peers, Reply, Request, Response, Timer,
 };
-pub use reminders::Reminder;
+pub use reminders::{Reminder, Setting};
 pub use routing::Actors;
 pub use write::Ownership;
 

@@ -233,6 +233,10 @@ impl ActorError {
         Cause::Moved.because("the actor is moving to another host")
     }
 
+    pub(crate) fn replaced() -> Self {
+        Cause::NotActive.because("the actor has moved to another host, and nothing was saved")
+    }
+
     /// For a failure of the store before the app was asked.
     pub(crate) fn of_store(fault: impl Into<StoreFault>) -> Self {
         Cause::Moved.because(fault.into().to_string())

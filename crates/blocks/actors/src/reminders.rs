@@ -41,6 +41,17 @@ pub struct Reminder {
     pub job: Job,
 }
 
+/// What has come of [`Actors::set_reminder`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setting {
+    /// The reminder is stored or removed.
+    Done,
+    /// One of that name exists, and is not to be overwritten.
+    Exists,
+    /// The actor has a turn at this host, which no longer owns it.
+    Replaced,
+}
+
 fn due_key((actor_type, id, name): &Key, job: &Job) -> DueKey {
     (actor_type.clone(), slot_of(id), job.next_ms, id.clone(), name.clone())
 }
@@ -70,7 +81,7 @@ async fn read_due(tx: Tx, key: &Key, due: &DueKey) -> Step<Option<(Job, u64)>> {
 }
 
 impl Actors {
-    /// Stores a reminder, or removes it if there is no `job`. Returns `false` if one exists and is not to be overwritten.
+    /// Stores a reminder, or removes it if there is no `job`.
     ///
     /// # Errors
     /// When the store fails.
@@ -80,24 +91,22 @@ impl Actors {
         name: &str,
         job: Option<&Job>,
         overwrites: bool,
-    ) -> Result<bool, StoreFault> {
+    ) -> Result<Setting, StoreFault> {
         let key = &(self.shared.stored(actor_type), id.to_owned(), name.to_owned());
         let body = async |tx: Tx| {
             let old = tx.get(&REMINDERS, key).await?.map(|(old, _)| old);
-            let is_set = old.is_none() || overwrites;
-            if is_set {
-                replace(&tx, key, old.as_ref(), job);
-                tx.delete(&FAILING, key);
+            if old.is_some() && !overwrites {
+                return Ok(Setting::Exists);
             }
-            Step::Ok(is_set)
+            replace(&tx, key, old.as_ref(), job);
+            tx.delete(&FAILING, key);
+            Step::Ok(Setting::Done)
         };
-        Ok(self
-            .shared
-            .space
-            .transact(self.shared.deadline(), body)
-            .await
-            .map_err(TransactError::into_error)?
-            .0)
+        let Some(tenure) = self.tenure_of_turn((actor_type, id)) else {
+            let done = self.shared.space.transact(self.shared.deadline(), body).await;
+            return Ok(done.map_err(TransactError::into_error)?.0);
+        };
+        Ok(tenure.transact((&self.shared, id), body).await?.unwrap_or(Setting::Replaced))
     }
 
     /// The reminder of this name.
@@ -261,17 +270,7 @@ impl ActorType {
         turn: &Turn,
         body: impl Fn(Tx) -> F,
     ) -> Option<T> {
-        let body = &body;
-        let attempt = || async {
-            let (ownership, _stays) = turn.tenure.ownership(&turn.visit.id).await;
-            let ownership = &ownership;
-            let owned = |tx: Tx| async move {
-                if ownership.holds(&tx).await? { body(tx).await.map(Some) } else { Ok(None) }
-            };
-            Box::pin(self.shared.space.transact(self.shared.deadline(), owned))
-                .await
-                .map_err(TransactError::into_error)
-        };
-        until_done(self.world(), &self.stored, attempt).await.0
+        let attempt = || turn.tenure.transact((&self.shared, &turn.visit.id), &body);
+        until_done(self.world(), &self.stored, attempt).await
     }
 }

@@ -95,6 +95,10 @@ impl Actors {
     /// # Errors
     /// See [`Cause`].
     pub async fn set_timer(&self, actor: (&str, &str), timer: Timer) -> Result<(), ActorError> {
+        if let Some(tenure) = self.tenure_of_turn(actor).filter(|it| it.closed.is_cancelled()) {
+            let owned = tenure.transact((&self.shared, actor.1), async |_| Ok(())).await;
+            owned.map_err(ActorError::of_store)?.ok_or_else(ActorError::replaced)?;
+        }
         self.route(&message(actor, Order::Timer(Box::new(timer)))).await.map(drop)
     }
 

@@ -10,7 +10,7 @@
 use crate::{
     hosting::Hosting,
     locked,
-    table::ActorType,
+    table::{ActorType, Shared},
     tables::{CLAIMS, Claim},
     turn::Wait,
     write::Ownership,
@@ -53,6 +53,21 @@ impl Tenure {
     /// The claim that another host still has on an actor.
     pub(crate) fn inherited(&self, id: &str) -> Option<&(Claim, CancellationToken)> {
         self.inherited.get(id).filter(|(_, ended)| !ended.is_cancelled())
+    }
+
+    /// Runs a transaction if an actor is still owned under this tenure; `None` if it is not.
+    pub(crate) async fn transact<T, F: Future<Output = Result<T, TransactError<StoreFault>>>>(
+        &self,
+        (shared, id): (&Shared, &str),
+        body: impl Fn(Tx) -> F,
+    ) -> Result<Option<T>, StoreFault> {
+        let (ownership, _stays) = self.ownership(id).await;
+        let (ownership, body) = (&ownership, &body);
+        let owned = |tx: Tx| async move {
+            if ownership.holds(&tx).await? { body(tx).await.map(Some) } else { Ok(None) }
+        };
+        let done = Box::pin(shared.space.transact(shared.deadline(), owned)).await;
+        Ok(done.map_err(TransactError::into_error)?.0)
     }
 
     /// The condition of a commit for an actor, and a guard to hold until that has ended.

@@ -3,7 +3,7 @@
 #![cfg(test)]
 
 use crate::{
-    ActorError, Actors, App, Call, Cause, Message, Peers, Reply, Request, Response, Timer,
+    ActorError, Actors, App, Call, Cause, Message, Peers, Reply, Request, Response, Setting, Timer,
     TypeSettings, api::problems, locked,
 };
 use futures_util::future::join_all;
@@ -68,13 +68,14 @@ impl App for Shop {
                         .await;
                 }
                 "deactivate" if id == "fatal" => return Err(Cause::Unanswered.because("reset")),
+                "deactivate" if id == "stuck" => self.pass(9_999).await,
                 "nest" => {
                     self.pass(3).await;
                     return self.actors.call(("Cart", "other"), call("0")).await;
                 }
                 "fail" => return Err(Cause::Failed.because("no")),
                 "crash" => return Err(Cause::Unanswered.because("reset")),
-                "renew" => drop(self.remind(name, None).await),
+                "renew" => _ = self.remind(name, None).await,
                 _ => self.pass(name.parse().unwrap_or(0)).await,
             }
             Ok(Reply { cancels: name == "cancel", ..Reply::default() })
@@ -144,7 +145,7 @@ impl Shop {
         .unwrap()
     }
 
-    async fn remind(&self, name: &str, schedule: Option<&str>) -> bool {
+    async fn remind(&self, name: &str, schedule: Option<&str>) -> Setting {
         self.actors.set_reminder(CART, name, Some(&self.job(schedule)), true).await.unwrap()
     }
 
@@ -305,11 +306,17 @@ async fn a_turn_keeps_its_actor_for_the_drain_time() {
                     .then_some(())
                     .ok_or(())
             };
-            first.actors.write(CART, owned, (|()| false, SECOND)).await == Ok(Ok(()))
+            let timer = first.actors.set_timer(CART, Timer::default());
+            let timer = within(world, Deadline::after(world, SECOND), Box::pin(timer)).await;
+            [
+                first.actors.write(CART, owned, (|()| false, SECOND)).await == Ok(Ok(())),
+                first.remind("0", None).await == Setting::Done,
+                timer != Ok(Err(ActorError::replaced())),
+            ]
         };
         assert_eq!(
             tokio::join!(biased; first.ask("100"), Box::pin(moving), Box::pin(writing)),
-            (Ok(()), seconds, can_write)
+            (Ok(()), seconds, [can_write; 3])
         );
     }
 }
@@ -332,7 +339,10 @@ async fn reminders_are_retried_cancelled_and_renewed_and_their_failures_are_name
         ("cancel fail fail fail fail", "reminder-failing")
     );
     shop.remind("fail", None).await;
-    assert!(!shop.actors.set_reminder(CART, "fail", Some(&shop.job(None)), false).await.unwrap());
+    assert_eq!(
+        shop.actors.set_reminder(CART, "fail", Some(&shop.job(None)), false).await,
+        Ok(Setting::Exists)
+    );
     shop.remind("renew", None).await;
     shop.pass(35).await;
     assert_eq!((shop.seen().matches("renew").count(), &*found().await), (3, "reminder-failed"));
@@ -354,5 +364,31 @@ async fn a_type_that_no_app_hosts_is_refused_soon() {
         error.text.contains("'Cart/7'")
             && shop.actors.shared.world().mono().since(start) < 6 * SECOND,
         "{error}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_ends_the_timers_that_have_no_name_of_their_own() {
+    let shop = Shop::started(TypeSettings::default());
+    shop.ask("0").await.unwrap();
+    for name in ["7_Timer_a1", "tick"] {
+        let timer = Timer { name: name.to_owned(), job: Some(shop.job(None)), ..Timer::default() };
+        shop.actors.set_timer(CART, timer).await.unwrap();
+    }
+    assert_eq!((shop.write(Err(false)).await, shop.ask("0").await), (Ok(Err(false)), Ok(())));
+    shop.pass(20).await;
+    assert_eq!(shop.seen(), "0 deactivate 0 tick");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deactivation_that_hangs_holds_up_a_call_for_a_minute() {
+    let (shop, stuck) = (Shop::started(TypeSettings::default()), ("Cart", "stuck"));
+    shop.actors.call(stuck, call("0")).await.unwrap();
+    shop.actors.note_refused_write(stuck);
+    let start = shop.actors.shared.world().mono();
+    let result = shop.actors.call(stuck, call("0")).await;
+    assert_eq!(
+        (result.is_ok(), shop.actors.shared.world().mono().since(start).as_secs()),
+        (true, 60)
     );
 }

@@ -338,7 +338,15 @@ impl Turn {
         if result.is_ok() {
             result = ask(Request::Deactivate { is_moving }).await;
         }
-        self.visit.with(|actor| actor.confirmed = None);
+        // The SDKs make up such a name for a timer that has none, so an activation hook would set it a second time.
+        let unnamed = format!("{id}_Timer_");
+        self.visit.with(|actor| {
+            actor.confirmed = None;
+            actor
+                .rare
+                .iter_mut()
+                .for_each(|it| it.timers.retain(|name, _| !name.starts_with(&unnamed)));
+        });
         match result {
             // Another try would end the next process of the app as well.
             Err(error)

@@ -4,6 +4,8 @@ use crate::{
     Actors,
     ports::{ActorError, Cause},
     table::Visit,
+    tables::slot_of,
+    tenure::Tenure,
     turn::ABANDONED_FOR,
 };
 use bytes::Bytes;
@@ -63,6 +65,13 @@ impl Drop for Writing {
 }
 
 impl Actors {
+    /// The tenure of the turn that an actor has at this host. Its reminders and timers are then changed under that condition too.
+    pub(crate) fn tenure_of_turn(&self, (actor_type, id): (&str, &str)) -> Option<Arc<Tenure>> {
+        let of = self.hosted(actor_type)?;
+        let partition = of.partition(slot_of(id));
+        Some(Arc::clone(&partition.actors.get(id)?.turn()?.tenure))
+    }
+
     /// Has an actor deactivated before its next turn, since a write of it was refused before [`Actors::write`].
     pub(crate) fn note_refused_write(&self, (actor_type, id): (&str, &str)) {
         if let Some(of) = self.hosted(actor_type) {

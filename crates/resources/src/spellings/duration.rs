@@ -117,6 +117,10 @@ fn iso_nanoseconds(rest: &str) -> Result<u128, &'static str> {
             let unit = after.get(..1).ok_or("a number has no unit")?;
             let found = units[next..].iter().position(|(name, _)| name.eq_ignore_ascii_case(unit));
             let calendar = units[0].0 == "W" && matches!(unit, "Y" | "y" | "M" | "m");
+            if calendar && number.times(DAY) == Ok(0) {
+                rest = &after[1..];
+                continue;
+            }
             let index = next
                 + found.ok_or(if calendar {
                     "years and months have no fixed length"
@@ -197,6 +201,7 @@ mod tests {
             ("2\u{a0}s", 2_000_000_000),
             ("PT5S", 5_000_000_000),
             ("P1DT2H", 93_600_000_000_000),
+            ("P0Y0M0DT0H0M1S", 1_000_000_000),
             ("P2W", 1_209_600_000_000_000),
             ("PT0.5S", 500_000_000),
             ("PT0,5S", 500_000_000),

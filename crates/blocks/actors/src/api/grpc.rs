@@ -208,13 +208,10 @@ async fn delete_reminders(
             .await
             .map_err(failed)?;
         let delete = |it: Reminder| async move {
-            actors.set_reminder((actor_type, &it.id), &it.name, None, true).await.map(drop)
+            let deleted = actors.set_reminder((actor_type, &it.id), &it.name, None, true).await;
+            operation::reminder_result(deleted, (&codes::REMINDER_DELETE, "deleting"), &it.name)
         };
-        stream::iter(found)
-            .map(Ok)
-            .try_for_each_concurrent(DELETED_AT_ONCE, delete)
-            .await
-            .map_err(failed)?;
+        stream::iter(found).map(Ok).try_for_each_concurrent(DELETED_AT_ONCE, delete).await?;
         if !has_more {
             return Ok(Response::new(pb::UnregisterActorRemindersByTypeResponse {}));
         }

@@ -1,7 +1,7 @@
 //! The operations that HTTP and gRPC share.
 
 use super::{CHAIN_HEADER, codes, service::Service, times::Written};
-use crate::{ActorError, Call, Cause, Header, Ownership, Reply, Timer, tables::TYPES};
+use crate::{ActorError, Call, Cause, Header, Ownership, Reply, Setting, Timer, tables::TYPES};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use outrigger_calls::strip_hop_by_hop;
@@ -297,12 +297,7 @@ pub(super) async fn save(
 ) -> Result<(), Fault> {
     let actors = &find(host)?.actors;
     let (space, what) = (&actors.shared.space, "error saving actor transaction state");
-    let replaced = || {
-        Fault::new(
-            &codes::STATE_SAVE,
-            format!("{what}: the actor has moved to another host, and nothing was saved"),
-        )
-    };
+    let replaced = || Fault::new(&codes::STATE_SAVE, format!("{what}: {}", ActorError::replaced()));
     let arrives_within =
         if scope.is_in(space) { TRANSACTION_AGE_MAX } else { EXTERNAL_WRITE_AGE_MAX };
     let commit = async |ownership: Ownership| {
@@ -401,11 +396,26 @@ pub(super) async fn add_reminder(
     check(actor).and_then(|()| check_name("reminder name", name))?;
     let (job, actors) =
         (planned(host, written, entry, "reminder"), &hosting(host, actor.0, entry).await?.actors);
-    let is_set = actors.set_reminder(actor, name, Some(&job?), overwrites.unwrap_or(true)).await;
-    let is_set = is_set.map_err(|fault| of_store(entry, "creating actor reminder", &fault))?;
-    is_set.then_some(()).ok_or_else(|| {
-        Fault::new(&codes::REMINDER_EXISTS, format!("actor reminder already exists: {name}"))
-    })
+    let set = actors.set_reminder(actor, name, Some(&job?), overwrites.unwrap_or(true)).await;
+    reminder_result(set, (entry, "creating"), name)
+}
+
+pub(super) fn reminder_result(
+    set: Result<Setting, StoreFault>,
+    (entry, doing): (&'static Entry, &str),
+    name: &str,
+) -> Result<(), Fault> {
+    let what = format!("{doing} actor reminder");
+    match set.map_err(|fault| of_store(entry, &what, &fault))? {
+        Setting::Done => Ok(()),
+        Setting::Exists => Err(Fault::new(
+            &codes::REMINDER_EXISTS,
+            format!("actor reminder already exists: {name}"),
+        )),
+        Setting::Replaced => {
+            Err(Fault::new(entry, format!("error {what}: {}", ActorError::replaced())))
+        }
+    }
 }
 
 pub(super) async fn reminder(host: &Host, actor: Actor<'_>, name: &str) -> Result<Job, Fault> {
@@ -430,9 +440,7 @@ pub(super) async fn delete_reminder(
         .actors
         .set_reminder(actor, name, None, true)
         .await;
-    deleted
-        .map(drop)
-        .map_err(|fault| of_store(&codes::REMINDER_DELETE, "deleting actor reminder", &fault))
+    reminder_result(deleted, (&codes::REMINDER_DELETE, "deleting"), name)
 }
 
 /// Starts the timer `name` with these times and this callback, or else removes it.

@@ -77,10 +77,11 @@ fn schedule(period: &str) -> Result<(Option<String>, Option<u32>), String> {
         None => (None, period),
     };
     match duration(interval) {
-        _ if interval.is_empty() || is_zero_or_negative(interval) => Ok((None, None)),
-        Ok(interval) => {
+        Ok(interval) if !interval.is_zero() || repeats.is_some() => {
             Ok((Some(format!("@every {}", shown(interval.max(Duration::from_millis(1))))), repeats))
         }
+        Ok(_) => Ok((None, None)),
+        Err(_) if interval.is_empty() || is_zero_or_negative(interval) => Ok((None, None)),
         Err(_) if interval.starts_with('@') || interval.split_whitespace().count() >= 5 => {
             Ok((Some(interval.to_owned()), repeats))
         }
@@ -138,6 +139,7 @@ fn times_as_the_sdks_write_them() {
         ("0.5s", "p1dt2h", "10s", (1_500, "@every 26h0m0s", 0, 11_499)),
         ("PT1S", "R5/PT90.5S", "", (2_000, "@every 1m30.5s", 5, 0)),
         ("1s", "-1ms", "", (2_000, "", 0, 0)),
+        ("", "R3/PT0S", "", (1_000, "@every 1ms", 3, 0)),
         ("", "250ms", "", (1_000, "@every 250ms", 0, 0)),
         ("", "TZ=UTC 0 * * * * *", "", (60_000, "TZ=UTC 0 * * * * *", 0, 0)),
     ] {

@@ -192,7 +192,8 @@ impl Carts {
         let Spec { what: name, id, .. } = spec.clone();
         let setting = async move |(host, actors): (Host, Arc<Actors>)| {
             if name.starts_with("reminder") {
-                return actors.set_reminder((TYPE, &id), &name, job.as_ref(), true).await.is_ok();
+                return actors.set_reminder((TYPE, &id), &name, job.as_ref(), true).await
+                    == Ok(outrigger_actors::Setting::Done);
             }
             let set = actors.set_timer((TYPE, &id), Timer { name, job, ..Timer::default() });
             host.stop.run_until_cancelled(Box::pin(set)).await == Some(Ok(()))
