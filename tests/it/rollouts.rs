@@ -15,9 +15,11 @@ fn deploy(
 ) -> Result<(Node, App)> {
     let app = App::start(move |it| match it.path.as_str() {
         "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["paid"])),
-        "/work" => Reply::status(calls).body(version),
+        "/dapr/config" => Reply::json(&json!({"entities": ["Cart"]})),
+        path if path.ends_with("/work") => Reply::status(calls).body(version),
         "/on/paid" => Reply::status(events),
-        path => Reply::status(if path.starts_with("/job/") { 200 } else { 404 }),
+        path if path.starts_with("/job/") || path.starts_with("/actors/") => Reply::status(200),
+        _ => Reply::status(404),
     })?;
     let start = Start::sidecar("shop").app_port(app.port).flag("--app-version", version);
     Ok((start.components().data(&caller.data).ready()?, app))
@@ -124,5 +126,54 @@ fn blue_green_moves_calls_and_jobs_when_it_is_promoted() -> Result<()> {
             .count()),
         [8, 8]
     );
+    Ok(())
+}
+
+#[test]
+fn a_version_that_fails_the_turns_of_actors_goes_back() -> Result<()> {
+    let (caller, _old) = begin(&["0%:manual", "--bake", "10m", "--outcomes", "30"])?;
+    let _new = deploy(&caller, "v2", (500, 200))?;
+    let turn =
+        |id| caller.post(&format!("/v1.0/actors/Cart/{id}/method/work"), &json!(1)).unwrap().text();
+    eventually("the first step", || (status(&caller)["phase"] == "stepping").then_some(()));
+    assert!((0..100).all(|id| turn(id) == "v1"));
+    stdout_of(&caller, &["rollout", "promote", "shop"])?;
+    eventually("the rollback", || {
+        (0..20).for_each(|id| drop(turn(id)));
+        (status(&caller)["phase"] == "rolledBack").then_some(())
+    });
+    eventually("the actors at the old version", || {
+        (0..100).all(|id| turn(id) == "v1").then_some(())
+    });
+    Ok(())
+}
+
+#[test]
+fn a_version_without_a_share_pulls_nothing_between_the_requests_of_the_other() -> Result<()> {
+    let (caller, (old, _app)) = begin(&["0%:manual"])?;
+    let (new, _app) = deploy(&caller, "v2", (200, 200))?;
+    let pull = |at: &Node, seconds: f64| {
+        let wanted = json!({"waitInSeconds": seconds});
+        let pulled = at.post("/v1.0-alpha1/topics/pubsub/work/receive", &wanted).unwrap().json();
+        pulled["events"].as_array().unwrap().len()
+    };
+    assert_eq!(pull(&old, 0.1), 0);
+    caller.post("/v1.0/publish/pubsub/work", &json!(1))?;
+    assert_eq!((pull(&new, 1.0), pull(&old, 10.0)), (0, 1));
+    Ok(())
+}
+
+#[test]
+fn a_rollback_empties_the_caches_of_callers() -> Result<()> {
+    let (first, _old) = begin(&["99.9%:manual"])?;
+    let _new = deploy(&first, "v2", (200, 200))?;
+    let policy = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {caches: {c: {freshFor: 10m}}}, targets: {apps: {shop: {cache: c}}}}}";
+    let caller = Start::sidecar("app").resource("r.yaml", policy).data(&first.data).ready()?;
+    eventually("a cached response of the new version", || {
+        call(&caller, &[("cache-control", "no-cache")]);
+        (call(&caller, &[]) == "v2").then_some(())
+    });
+    stdout_of(&caller, &["rollout", "abort", "shop"])?;
+    until_all_calls_reach(&caller, "v1");
     Ok(())
 }

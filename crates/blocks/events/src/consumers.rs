@@ -384,14 +384,15 @@ impl Consumers {
         next: Option<&Pending>,
     ) {
         self.entries.iter_mut().for_each(|entry| entry.is_passed_over = false);
-        let mut apps = self.entries.iter().map(|entry| &entry.subscriber.options.instance_of.0);
-        let split = apps
-            .find(|app| !app.is_empty())
-            .filter(|_| self.entries.len() > 1)
-            .and_then(|app| split_of(app));
-        let Some((split, next)) = split.zip(next) else { return };
+        let is_shared = self.entries.len() > 1;
+        let mut apps = self.entries.iter().filter(|_| is_shared).map(|entry| &entry.subscriber);
+        let split =
+            apps.find_map(|it| Some((split_of(&it.options.instance_of.0)?, Arc::clone(it))));
+        let Some(((split, first), next)) = split.zip(next) else { return };
+        // Other apps may share the group, and have no rank.
         let rank = |entry: &Entry, is_for_new| {
-            split.rank(&entry.subscriber.options.instance_of.1, is_for_new)
+            let (app, version) = &entry.subscriber.options.instance_of;
+            (*app == first.options.instance_of.0).then(|| split.rank(version, is_for_new))
         };
         let Stamp { revision, index } = next.stamp;
         let hash = next
@@ -400,17 +401,18 @@ impl Consumers {
             .map_or(revision.rotate_left(16) ^ u64::from(index), |key| sticky_key(key.as_bytes()));
         // A new version that has only a part of the messages must not hold up the rest.
         let has_room = split.share >= 1.0
-            || self.entries.iter().any(|entry| rank(entry, true) == 0 && entry.credit() > 0);
+            || self.entries.iter().any(|entry| rank(entry, true) == Some(0) && entry.credit() > 0);
         let is_for_new = next.failed == 0 && split.is_for_new(hash) && has_room;
         let best = self
             .entries
             .iter()
-            .filter(|entry| entry.is_active())
-            .map(|entry| rank(entry, is_for_new))
+            // One that pulls counts between its requests too.
+            .filter(|entry| entry.leaving.is_none() && !entry.paused)
+            .filter_map(|entry| rank(entry, is_for_new))
             .min();
         self.entries
             .iter_mut()
-            .for_each(|entry| entry.is_passed_over = Some(rank(entry, is_for_new)) != best);
+            .for_each(|entry| entry.is_passed_over = rank(entry, is_for_new) > best);
     }
 
     /// Chooses the consumer of the next delivery, and the most messages that it may get.

@@ -12,8 +12,8 @@ const SLOW_MIN: usize = 20;
 const HANGING_MIN: usize = 50;
 /// The share of slow outcomes below which latency is not judged, since a few slow ones come together.
 const SLOW_SHARE_MIN: f64 = 0.05;
-/// The timed outcomes that each version needs for that.
-const TIMED_MIN: u64 = 100;
+/// The timed outcomes that each version needs for that. With fewer, the share must be larger by as much.
+const TIMED_ENOUGH: u64 = 100;
 
 fn bucket(took: Duration) -> usize {
     ((took.as_secs_f64() * 1_000.0).log2() * PER_DOUBLING as f64).ceil().clamp(0.0, 100.0) as usize
@@ -74,7 +74,8 @@ impl Outcomes {
             })
         });
         let slow = slow.filter(|it| {
-            it.new.rate() >= SLOW_SHARE_MIN && it.new.count.min(it.old.count) >= TIMED_MIN
+            let timed = it.new.count.min(it.old.count).min(TIMED_ENOUGH);
+            it.new.rate() * timed as f64 >= SLOW_SHARE_MIN * TIMED_ENOUGH as f64
         });
         let at = twice.unwrap_or(0).max(HANGING_MIN);
         // Those that have ended as late count for the old version, whose rare long handlers may not be running just now.

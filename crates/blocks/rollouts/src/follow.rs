@@ -61,13 +61,24 @@ impl Follower {
     /// Reads all rollouts, and puts them in force here.
     pub(crate) async fn read(&self) -> Result<(), StoreFault> {
         let (all, revision) = self.rollouts.all().await?;
+        let had_work = |(namespace, id): &App, rollout: &Rollout| {
+            let split = self.host.directory.split(&format!("{id}.{namespace}"));
+            split.is_some_and(|it| !it.losers.contains(&rollout.version))
+        };
+        let gone_back: Vec<_> = all
+            .iter()
+            .filter(|(app, it)| it.phase() == Phase::RolledBack && had_work(app, it))
+            .collect();
         self.host.directory.set_splits(
             revision,
             all.iter().map(|((namespace, id), it)| ((&**id, &**namespace), it.split())),
         );
+        for ((namespace, id), _) in gone_back {
+            self.host.components.load().calls.clear_caches((id, namespace), self.host.world.mono());
+        }
         let own = all.into_iter().find(|(app, _)| *app == self.app).map(|(_, it)| it);
         let round = own.as_ref().filter(|it| it.is_running()).map(|it| it.round);
-        self.tally.set_round(round);
+        self.tally.set_round(round, own.as_ref().is_some_and(|it| it.version == self.version()));
         if let Some(channel) = &self.host.app {
             channel.set_watch(round.map(|_| Arc::clone(&self.tally) as _));
         }

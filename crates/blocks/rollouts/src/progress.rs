@@ -113,7 +113,7 @@ impl Rollout {
     fn in_phase(&self, phase: Phase, seen: &Seen, now: Wall) -> Self {
         let mut next =
             Self { phase: phase.into(), round: self.round + 1, since_ms: now.0, ..self.clone() };
-        if seen.old.counts.count() >= OUTCOMES_MIN {
+        if seen.old.counts.count() >= OUTCOMES_MIN.min(self.baseline.count() + 1) {
             next.baseline = seen.old.counts.clone();
         }
         next.old.extend(seen.old_versions.iter().cloned());

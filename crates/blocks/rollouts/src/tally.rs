@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-/// The first outcomes of an instance are not timed, up to this number and for this long: it is warming up.
+/// The first outcomes of an instance of the new version are not timed, up to this number and for this long: it is warming up.
 const WARM_UP: (u64, Duration) = (100, Duration::from_secs(20));
 
 pub(crate) struct Tally {
@@ -23,6 +23,7 @@ pub(crate) struct Tally {
 struct Tallied {
     /// `None` without a running rollout.
     round: Option<u64>,
+    is_new: bool,
     counts: Counts,
     /// What has begun in this round and not ended: whether it is an event, and when it began.
     open: Tracker<(bool, Mono)>,
@@ -45,11 +46,11 @@ impl Tally {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins anew if the round is another.
-    pub(crate) fn set_round(&self, round: Option<u64>) {
+    /// Begins anew if the round is another. `is_new` is whether this instance has the new version.
+    pub(crate) fn set_round(&self, round: Option<u64>, is_new: bool) {
         let mut state = self.state();
         if state.round != round {
-            *state = Tallied { round, all: state.all, ..Tallied::default() };
+            *state = Tallied { round, is_new, all: state.all, ..Tallied::default() };
         }
     }
 
@@ -64,10 +65,13 @@ impl Tally {
     }
 
     fn record(&self, is_event: bool, took: Duration, has_failed: bool) {
-        let Tallied { round: Some(_), counts, all, .. } = &mut *self.state() else { return };
+        let Tallied { round: Some(_), is_new, counts, all, .. } = &mut *self.state() else {
+            return;
+        };
         let now = self.world.mono();
         all.0 += 1;
-        let is_warm = all.0 > WARM_UP.0 || now.since(*all.1.get_or_insert(now)) > WARM_UP.1;
+        let is_warm =
+            !*is_new || all.0 > WARM_UP.0 || now.since(*all.1.get_or_insert(now)) > WARM_UP.1;
         counts.of(is_event).record(is_warm.then_some(took), has_failed);
     }
 }

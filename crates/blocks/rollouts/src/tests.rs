@@ -224,3 +224,17 @@ fn a_few_failures_begin_a_check_and_one_that_divides_nothing_ends() {
         .map(|it| next(Phase::Checking, it));
     assert_eq!(ends, [Phase::Baking, Phase::RolledBack, Phase::RolledBack, Phase::Checking]);
 }
+
+#[test]
+fn a_slow_version_is_checked_although_the_old_one_has_had_few_calls() {
+    let with = |rollout: &Rollout, side: usize, count, millis| {
+        let mut all = reports(rollout.round, MINUTE);
+        let took = Some(Duration::from_millis(millis));
+        (0..count).for_each(|_| all[side].counts.calls.record(took, false));
+        rollout.seen(&all)
+    };
+    let stepping = Rollout { phase: Phase::Stepping.into(), ..plan(&[(0.0, 1)]) };
+    let baking = stepping.promoted(&with(&stepping, 0, 8, 30), Wall(MINUTE));
+    let next = baking.next(&with(&baking, 1, 40, 2_000), Wall(MINUTE), None, true);
+    assert!(matches!(&next, Next::Become(it) if it.phase() == Phase::Checking), "{next:?}");
+}

@@ -104,6 +104,13 @@ impl CallPolicies {
             .filter_map(|policy| policy.options().fallback.as_deref())
     }
 
+    /// Empties the caches that may have responses of an app.
+    pub fn clear_caches(&self, (id, namespace): (&str, &str), now: outrigger_kernel::Mono) {
+        let policies = [self.known(id), self.known(&format!("{id}.{namespace}"))];
+        let caches = policies.iter().flatten().filter_map(|it| it.options().cache.as_ref());
+        caches.for_each(|it| it.clear(now));
+    }
+
     /// The existing policy for `target`; derives none.
     pub(crate) fn known(&self, target: &str) -> Option<Arc<CallPolicy>> {
         let derived = || self.derived.lock().unwrap_or_else(PoisonError::into_inner);

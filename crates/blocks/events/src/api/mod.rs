@@ -35,3 +35,9 @@ use outrigger_server::{grpc::Rpc, http::route::Route};
 pub(crate) static ROUTES: &[&[Route]] =
     &[http::ROUTES, topics::ROUTES, pull::ROUTES, dead_letters::ROUTES, asyncapi::ROUTES];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS];
+
+/// See [`crate::SubscribeOptions::instance_of`].
+fn instance_of(host: &outrigger_server::Host) -> (String, String) {
+    let namespace = if host.namespace.is_empty() { "default" } else { &host.namespace };
+    (format!("{}.{namespace}", host.app_id), host.metadata.profile().borrow().version.clone())
+}

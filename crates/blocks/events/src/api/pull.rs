@@ -173,6 +173,7 @@ async fn receive(
             retry: retry(&component, dead_letter_topic.is_some()),
             dead_letter_topic,
             app: component.app.clone(),
+            instance_of: super::instance_of(x.host),
             ..SubscribeOptions::new(&source.topic, &source.group)
         };
         let (metrics, world) = (x.host.metrics.clone(), Arc::clone(&x.host.world));

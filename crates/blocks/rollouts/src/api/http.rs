@@ -246,11 +246,11 @@ async fn start(
             })
         }
         _ if old.is_empty() => Err(malformed(&format!(
-            "no instance of {} with another version than {} is running; an app of another namespace is named as ID.NAMESPACE",
+            "no instance of {} with another version than {} is running, and a first version needs no rollout; an app of another namespace is named as ID.NAMESPACE",
             app.1, plan.version
         ))),
         _ if let Some(page) = &page => {
-            Err(conflict(format!("the SLO {} pages already: {page}", plan.slo())))
+            Err(conflict(format!("the SLO {} pages already: {page}; see outrigger slo show", plan.slo())))
         }
         before => {
             let mut losers = before.map(|it| it.losers.clone()).unwrap_or_default();

@@ -108,14 +108,7 @@ impl Subscriptions {
             Self::new(DeliveryTarget {
                 schemas: Checker::of(host).cloned(),
                 app_id: Arc::clone(&host.app_id),
-                instance_of: (
-                    format!(
-                        "{}.{}",
-                        host.app_id,
-                        if host.namespace.is_empty() { "default" } else { &host.namespace }
-                    ),
-                    host.metadata.profile().borrow().version.clone(),
-                ),
+                instance_of: crate::api::instance_of(host),
                 standby: host.standby.subscribe(),
                 world: Arc::clone(&host.world),
                 app: host.app.clone(),
