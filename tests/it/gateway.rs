@@ -563,3 +563,38 @@ fn real_clients_use_websockets_events_grpc_and_tokens() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn the_timeout_of_a_rule_holds_beside_that_of_a_policy() -> Result<()> {
+    let policy = "---\n{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {timeouts: {t: 1m}}, targets: {apps: {shop: {timeout: t}}}}}\n";
+    let rule = format!("timeouts: {{backendRequest: 1s}}, {TO_SHOP}");
+    let shop = Shop::open(&(route("all", &[&rule]) + policy), |it| it)?;
+    assert_eq!(refusal(&shop.get("/slow", &[])), (504, "TIMEOUT".to_owned()));
+    Ok(())
+}
+
+#[test]
+fn a_session_keeps_its_place_under_each_rule() -> Result<()> {
+    let rule = |app| {
+        format!(
+            "matches: [{{path: {{value: /{app}}}}}], sessionPersistence: {{}}, backendRefs: [{{name: {app}}}]"
+        )
+    };
+    let shop = Shop::open(&route("all", &[&rule("shop"), &rule("chat")]), |it| it)?;
+    let app = App::start(|_| Reply::status(204))?;
+    let start = |id| Start::sidecar(id).app_port(app.port).data(&shop.sidecar.data).ready();
+    let _chat = start("chat")?;
+    eventually("the chat", || (shop.get("/chat", &[]).status == 204).then_some(()));
+    let visit = |cookie: String, path| {
+        let response = shop.get(path, &[("cookie", &cookie)]);
+        response.header("set-cookie").unwrap().split(';').next().unwrap().to_owned()
+    };
+    let cookies: Vec<_> =
+        (0..20).map(|_| ["/shop", "/chat"].into_iter().fold(String::new(), visit)).collect();
+    let _second = start("shop")?;
+    eventually("the second instance", || (shop.get("/shop", &[]).status == 204).then_some(()));
+    for kept in cookies.iter().map(|it| shop.get("/shop", &[("cookie", it)])) {
+        assert_eq!((kept.status, kept.header("set-cookie")), (200, None));
+    }
+    Ok(())
+}

@@ -44,7 +44,7 @@ pub(super) fn start(node: &Arc<Node>) {
     let trigger = Arc::clone(&node.reload);
     let feature = |known: &Applied| known.configuration.feature("HotReload").unwrap_or(true);
     let follow = node.settings.reload && known.iter().all(feature);
-    let mut watcher = follow.then(|| watch(&known, &trigger)).flatten();
+    let mut watcher = follow.then(|| watch(&folders(&known), &trigger)).flatten();
     if follow {
         // The files were read before there was a watcher, and a start can take long.
         trigger.notify_one();
@@ -60,11 +60,15 @@ pub(super) fn start(node: &Arc<Node>) {
                 () = component_appeared(&watched, &known, &*world) => {}
             }
             let Some(node) = watched.upgrade() else { return };
+            let before = folders(&known);
             if follow {
                 // Watch again, since a folder may have been replaced by another of the same name.
-                drop(std::mem::replace(&mut watcher, watch(&known, &trigger)));
+                drop(std::mem::replace(&mut watcher, watch(&before, &trigger)));
             }
             refresh_all(&node, &mut known).await;
+            if follow && folders(&known) != before {
+                trigger.notify_one();
+            }
         }
     };
     drop(node.world.spawn("resource reload", Box::pin(task)));
@@ -106,13 +110,16 @@ async fn component_appeared(node: &Weak<Node>, known: &[Applied], world: &dyn Wo
     }
 }
 
-/// Watches every folder that resources are read from. Without a watcher (no inotify, no watches left), only the
-/// interval triggers reloads.
-fn watch(known: &[Applied], trigger: &Arc<Notify>) -> Option<RecommendedWatcher> {
+/// The folders of the resources, and of the files that those name.
+fn folders(known: &[Applied]) -> BTreeSet<PathBuf> {
     let mut folders = BTreeSet::new();
     for known in known {
         let settings = known.sidecar.settings();
-        for path in settings.resources.iter().chain(&settings.configuration) {
+        let named = known.loaded.resources.iter().flat_map(|it| match &it.body {
+            Body::Gateway(it) => it.files(),
+            _ => Vec::new(),
+        });
+        for path in settings.resources.iter().chain(&settings.configuration).chain(named) {
             // An editor replaces a file by renaming another over it, so the folder is what has to be watched.
             let folder = if path.is_dir() { Some(path.as_path()) } else { path.parent() };
             let folder = folder.map(|folder| {
@@ -121,6 +128,11 @@ fn watch(known: &[Applied], trigger: &Arc<Notify>) -> Option<RecommendedWatcher>
             folders.extend(folder);
         }
     }
+    folders
+}
+
+/// Without a watcher (no inotify, no watches left), only the interval triggers reloads.
+fn watch(folders: &BTreeSet<PathBuf>, trigger: &Arc<Notify>) -> Option<RecommendedWatcher> {
     if folders.is_empty() {
         return None;
     }
@@ -134,7 +146,7 @@ fn watch(known: &[Applied], trigger: &Arc<Notify>) -> Option<RecommendedWatcher>
         .inspect_err(|error| tracing::debug!(%error, "cannot watch files; polling instead"))
         .ok()?;
     for folder in folders {
-        if let Err(error) = watcher.watch(&folder, RecursiveMode::NonRecursive) {
+        if let Err(error) = watcher.watch(folder, RecursiveMode::NonRecursive) {
             tracing::debug!(%error, folder = %folder.display(), "cannot watch a folder; polling instead");
         }
     }

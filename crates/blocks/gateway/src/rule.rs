@@ -79,7 +79,6 @@ impl Rule {
                 .as_ref()
                 .map_or(order.0.clone(), |own| format!("{}/{own}", order.0))
                 .into(),
-            order,
             is_grpc,
             request: HeaderChanges::new(&filters.request)?,
             response: HeaderChanges::new(&filters.response)?,
@@ -89,7 +88,12 @@ impl Rule {
                 .as_ref()
                 .map(|it| find(&named.policies, "RoutePolicy", it))
                 .transpose()?,
-            session: spec.session.as_ref().map(Session::new).transpose()?,
+            session: spec
+                .session
+                .as_ref()
+                .map(|it| Session::new(it, &order.0, spec))
+                .transpose()?,
+            order,
             backends: spec.backends.iter().map(backend).collect::<Result<_, String>>()?,
             spec: spec.clone(),
         })

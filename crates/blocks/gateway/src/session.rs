@@ -1,5 +1,5 @@
-//! Sticky sessions. The client keeps `RANDOM.TIME~BACKEND~INSTANCE`, and nothing is stored. The first part is hashed to choose the
-//! version, and to choose backend and instance when those that are named cannot be had.
+//! Sticky sessions. The client keeps `RANDOM.TIME`, and `~RULE.BACKEND.INSTANCE` for each rule that it has used; nothing is stored.
+//! The first part is hashed to choose the version, and to choose backend and instance when those that are named cannot be had.
 
 use crate::{
     matching::header_name,
@@ -12,19 +12,47 @@ use outrigger_resilience::sticky_key;
 use outrigger_resources::gateway as spec;
 use outrigger_server::http::Reply;
 
+/// The most rules that a session remembers. Beyond that it forgets the earliest.
+const PINS_MAX: usize = 16;
+
 #[derive(Debug)]
 pub(crate) struct Session {
     spec: spec::Session,
+    /// The hash of its rule.
+    rule: u64,
     /// The header of responses that issues one.
     issued_in: HeaderName,
 }
 
+/// Where a session is served under one rule. All three are hashes; 0 stands for none.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Pin {
+    rule: u64,
+    backend: u64,
+    instance: u64,
+}
+
+impl Pin {
+    fn read(text: &str) -> Option<Self> {
+        let mut parts = text.split('.').map(hexadecimal);
+        Some(Self { rule: parts.next()??, backend: parts.next()??, instance: parts.next()?? })
+    }
+}
+
 impl Session {
-    pub(crate) fn new(spec: &spec::Session) -> Result<Self, String> {
+    /// A rule without a name is known by its matches, so that it stays the same when others are added.
+    pub(crate) fn new(
+        spec: &spec::Session,
+        route: &str,
+        rule: &spec::Rule,
+    ) -> Result<Self, String> {
+        let matches = || format!("{:?}", rule.matches);
+        let rule = format!("{route} {}", rule.name.clone().unwrap_or_else(matches));
         // The names of cookies are made of the same characters.
         let name = header_name(&spec.name)?;
         Ok(Self {
             spec: spec.clone(),
+            rule: sticky_key(rule.as_bytes()) >> 32,
             issued_in: if spec.is_header { name } else { header::SET_COOKIE },
         })
     }
@@ -43,16 +71,16 @@ impl Session {
         } else {
             cookies.find(|(it, _)| it == name).map(|(_, value)| value)
         };
-        let mut parts = given.filter(|it| it.len() <= 128).unwrap_or_default().split('~');
+        let mut parts = given.filter(|it| it.len() <= 1_024).unwrap_or_default().split('~');
         let id = parts.next().unwrap_or_default();
         let is_current =
             |lifetime| issued_at(id).is_some_and(|at| world.wall().since(at) < lifetime);
-        let (id, had) = if !id.is_empty() && lifetime.is_none_or(is_current) {
-            (id.to_owned(), [(); 2].map(|()| parts.next().and_then(hexadecimal).unwrap_or(0)))
+        let (id, pins) = if !id.is_empty() && lifetime.is_none_or(is_current) {
+            (id.to_owned(), parts.filter_map(Pin::read).collect())
         } else {
-            (format!("{:016x}.{:x}", world.random(), world.wall().0), [0; 2])
+            (format!("{:016x}.{:x}", world.random(), world.wall().0), Vec::new())
         };
-        Visit { session: self, is_secure, id, had, has: had }
+        Visit { session: self, is_secure, id, pins, pin: None }
     }
 }
 
@@ -73,9 +101,10 @@ pub(crate) struct Visit<'a> {
     session: &'a Session,
     is_secure: bool,
     id: String,
-    /// The hashes of backend and instance, as the client knows them and as they are now; 0 for none.
-    had: [u64; 2],
-    has: [u64; 2],
+    /// Those that the client knows.
+    pins: Vec<Pin>,
+    /// That of this request, once it has a backend.
+    pin: Option<Pin>,
 }
 
 impl Visit<'_> {
@@ -87,29 +116,42 @@ impl Visit<'_> {
     ) -> Option<&'a Backend> {
         let hash = |it: &Backend| sticky_key(it.name.as_bytes());
         let drawn = rule.backend(sticky_key(self.id.as_bytes()));
+        let own = || self.pins.iter().filter(|it| it.rule == self.session.rule);
         let kept = drawn
             .into_iter()
             .chain(&rule.backends)
-            .find(|it| it.weight > 0 && hash(it) == self.had[0]);
+            .find(|it| it.weight > 0 && own().any(|pin| pin.backend == hash(it)));
         let backend = kept.or(drawn)?;
-        self.has[0] = hash(backend);
-        let value = HeaderValue::try_from(format!("{}~{:x}", self.id, self.had[1]));
+        // Rules with the same backend share its instance.
+        let known = self.pins.iter().find(|it| it.backend == hash(backend));
+        let instance = known.map_or(0, |it| it.instance);
+        self.pin = Some(Pin { rule: self.session.rule, backend: hash(backend), instance });
+        let value = HeaderValue::try_from(format!("{}~{instance:x}", self.id));
         headers.extend(value.map(|it| (marks::SESSION, it)));
         Some(backend)
     }
 
     pub(crate) fn note_instance(&mut self, reply: &Reply) {
-        self.has[1] =
-            reply.extensions().get().map_or(self.has[1], |it: &marks::SessionInstance| it.0);
+        if let (Some(pin), Some(marks::SessionInstance(instance))) =
+            (&mut self.pin, reply.extensions().get())
+        {
+            pin.instance = *instance;
+        }
     }
 
     /// The header that tells the client of a new session, or of a move.
-    pub(crate) fn issued(self) -> Option<(HeaderName, HeaderValue)> {
-        if self.has == self.had || issued_at(&self.id).is_none() {
-            return None;
-        }
+    pub(crate) fn issued(mut self) -> Option<(HeaderName, HeaderValue)> {
+        let new = self.pin.filter(|it| !self.pins.contains(it) && issued_at(&self.id).is_some())?;
+        self.pins.retain(|it| it.rule != new.rule);
+        self.pins.push(new);
         let spec::Session { name, is_header, lifetime, is_permanent } = &self.session.spec;
-        let mut value = format!("{}~{:x}~{:x}", self.id, self.has[0], self.has[1]);
+        let mut value = self.id;
+        for Pin { rule, backend, instance } in
+            &self.pins[self.pins.len().saturating_sub(PINS_MAX)..]
+        {
+            let instance = if *backend == new.backend { &new.instance } else { instance };
+            value.push_str(&format!("~{rule:x}.{backend:x}.{instance:x}"));
+        }
         if !is_header {
             let age = lifetime
                 .filter(|_| *is_permanent)

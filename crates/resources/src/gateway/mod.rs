@@ -66,6 +66,13 @@ pub struct Listener {
 }
 
 impl GatewayResource {
+    /// The files that it names.
+    #[must_use]
+    pub fn files(&self) -> Vec<&std::path::PathBuf> {
+        let Ok(Spec::Policy(policy)) = &self.spec else { return Vec::new() };
+        policy.openapi.iter().map(|(it, _)| it).chain(&policy.proto).map(|it| &it.path).collect()
+    }
+
     /// Whether it is a route.
     #[must_use]
     pub fn is_route(&self) -> bool {

@@ -58,13 +58,14 @@ pub struct Upgrading {
     connection: OnUpgrade,
     cut: CancellationToken,
     /// The connection goes on counting as open and in use, and a drain waits for it.
-    _held: Arc<(InFlight, Arc<Client>, TaskTrackerToken)>,
+    held: Arc<(InFlight, Arc<Client>, TaskTrackerToken)>,
 }
 
 impl Upgrading {
     /// Gives `received` what the client sends, and sends it `content`, until that ends or the time to drain is over.
     pub async fn relay(self, received: oneshot::Sender<Body>, content: Body) {
         let Ok(upgraded) = self.connection.clone().await else { return };
+        self.held.0.note_upgrade();
         let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));
         drop(received.send(body::from_reader(reader)));
         self.cut.run_until_cancelled(body::write_to(content, writer)).await;
@@ -136,7 +137,7 @@ pub fn serve_clients(
                         request.extensions_mut().insert(Upgrading {
                             connection,
                             cut: cut.clone(),
-                            _held: held,
+                            held,
                         });
                     }
                     Arc::clone(&requests).answer(Arc::clone(&client), request.map(body::streamed))

@@ -20,7 +20,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -55,6 +55,8 @@ const HTTP2_START: &[u8] = b"PRI";
 pub(super) struct RequestCount {
     begun: AtomicU64,
     ended: AtomicU64,
+    /// Whether the connection has another protocol now, for which an EOF is not held back.
+    is_upgraded: AtomicBool,
 }
 
 impl RequestCount {
@@ -68,6 +70,12 @@ impl RequestCount {
 /// The guard of a request in flight.
 #[derive(Debug)]
 pub(super) struct InFlight(Arc<RequestCount>);
+
+impl InFlight {
+    pub(super) fn note_upgrade(&self) {
+        self.0.is_upgraded.store(true, Ordering::Relaxed);
+    }
+}
 
 impl Drop for InFlight {
     fn drop(&mut self) {
@@ -171,6 +179,7 @@ impl<S> TimeoutStream<S> {
             if done { now.plus(HALF_CLOSED_MAX) } else { now }
         });
         self.is_http2()
+            || self.requests.is_upgraded.load(Ordering::Relaxed)
             || !self.is_serving(now)
             || self.gone_timer.poll(gone_at, &*self.world, cx).is_ready()
     }
