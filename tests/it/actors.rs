@@ -3,7 +3,7 @@
 use crate::commands::stdout_of;
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http, ports, tools};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http, ports, tools, wait};
 use serde_json::{Value, json};
 use std::{
     path::Path,
@@ -292,5 +292,39 @@ fn a_frozen_host_in_javascript_loses_no_increment() -> Result<()> {
     second.stop()?;
     // The first app has 1 in its cache.
     assert_eq!(call("add")?, json!({"count": 5, "pid": before["pid"]}));
+    Ok(())
+}
+
+#[test]
+fn a_reload_keeps_the_store_resets_actors_and_costs_a_reminder_no_retries() -> Result<()> {
+    let store = |name, settings: &[_]| {
+        outrigger_tests::components::component(name, "state.in-memory", "v1", settings)
+    };
+    let data = Folder::new("actors")?;
+    let (shop, app) =
+        host(Start::sidecar("shop").resource("a.yaml", &store("statestore", &[])), data.path())?;
+    let reload = |file: &str, text: &str, logged: &str| {
+        shop.home.write(&format!("resources/{file}"), text).unwrap();
+        eventually(logged, || shop.log().contains(logged).then_some(()));
+    };
+    reload(
+        "b.yaml",
+        &store("other", &[("actorStateStore", "true")]),
+        "actors keep the state store statestore",
+    );
+    assert_eq!(add(&shop, "7", 0)?, 1);
+
+    reload("a.yaml", "", "actors have no state until");
+    shop.post(
+        "/v1.0/actors/Cart/8/reminders/fail",
+        &json!({"failurePolicy": {"constant": {"interval": "1ms", "maxRetries": 2}}}),
+    )?;
+    let fired = "/actors/Cart/8/method/remind/fail";
+    drop(app.wait_for(fired, 1));
+    assert_eq!(wait::poll(Duration::from_secs(1), || app.bodies(fired).get(1).cloned()), None);
+    shop.home.write("resources/a.yaml", &store("statestore", &[("keyPrefix", "none")]))?;
+    drop(app.wait_for(fired, 3));
+    add(&shop, "7", 0)?;
+    assert!(app.seen().iter().any(|it| it.method == "DELETE" && it.path == "/actors/Cart/7"));
     Ok(())
 }

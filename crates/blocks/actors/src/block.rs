@@ -44,7 +44,7 @@ impl Block for ActorsBlock {
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         if let Some(Opened(space)) = host.part().get() {
-            host.part().get_or_init(|| Service::new(host, space.clone())).warn_of_new_store(host);
+            host.part().get_or_init(|| Service::new(host, space.clone())).follow_store(host);
         }
         Box::pin(async {})
     }

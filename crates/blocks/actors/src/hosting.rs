@@ -162,6 +162,7 @@ impl Actors {
             }
         };
         tokio::join!(biased; ending, hosting);
+        self.has_left.store(true, Relaxed);
     }
 
     /// Notes that the app's process has ended, so that the next one has no actor in memory.

@@ -213,7 +213,7 @@ pub enum Cause {
     Failed = 3,
     /// Another turn has kept it waiting for too long.
     Blocked = 4,
-    /// Too many calls wait, or the actor has too many timers.
+    /// Too many calls wait, the actor has too many timers, or a reminder is held back.
     Full = 5,
     /// Reentrant calls are nested too deeply.
     TooDeep = 6,

@@ -17,7 +17,10 @@ use outrigger_work::{Drain, Slots};
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 use tokio::sync::{Notify, watch};
@@ -43,6 +46,8 @@ pub struct Actors {
     pub(crate) is_app_new: AtomicBool,
     /// Tells that a message has found no host for a type that has been hosted here.
     pub(crate) missed: Notify,
+    /// Whether the runtime stops, and its last turns have ended.
+    pub(crate) has_left: AtomicBool,
     pub(crate) standby: Option<watch::Receiver<bool>>,
 }
 
@@ -78,8 +83,18 @@ impl Actors {
             tasks: Drain::default(),
             is_finishing: false.into(),
         });
-        let (placements, types, hostings, is_app_new, missed) = Default::default();
-        Self { shared, peers, placements, types, hostings, is_app_new, missed, standby: None }
+        let (placements, types, hostings, is_app_new, missed, has_left) = Default::default();
+        Self {
+            shared,
+            peers,
+            placements,
+            types,
+            hostings,
+            is_app_new,
+            missed,
+            has_left,
+            standby: None,
+        }
     }
 
     /// Calls a method of the actor with this type and id, wherever it is.
@@ -193,6 +208,10 @@ impl Actors {
                 && locked(&self.types).contains_key(actor_type)
             {
                 self.missed.notify_waiters();
+                // The caller may be a deactivation hook, which the stop waits for.
+                if self.has_left.load(Relaxed) {
+                    *wait = FRESH_FOR;
+                }
             }
             return Err(Cause::Moved.because(
                 "no running app of this namespace hosts the type; see outrigger actor list",

@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     /// The name of this host in the groups.
     pub(crate) member: String,
     pub(crate) lease: Duration,
-    /// Grows whenever the app may have restarted.
+    /// Grows whenever the app may have restarted, and when hosting begins.
     pub(crate) doubts: AtomicU32,
     pub(crate) tasks: Drain,
     /// Whether the runtime stops, and hosts actors only for the calls of its last turns.
@@ -97,8 +97,8 @@ pub(crate) struct Actor {
     pub(crate) tenure: Option<Arc<Tenure>>,
     /// Whether what the app has cached may differ from the store.
     pub(crate) is_stale: bool,
-    /// [`Shared::doubts`] when the app last showed that it has the actor.
-    pub(crate) confirmed: Option<u32>,
+    /// [`Shared::doubts`] when the app last showed that it has the actor; 0 if it has not.
+    pub(crate) confirmed: u32,
     pub(crate) used_at: Mono,
     pub(crate) busy: Option<Box<Busy>>,
     pub(crate) rare: Option<Box<Rare>>,

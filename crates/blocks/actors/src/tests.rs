@@ -256,6 +256,9 @@ async fn the_last_host_serves_the_calls_of_its_last_turns() {
         shop.actors.finish_turns((Arc::clone(&shop) as _, "here"), types).await;
     };
     assert_eq!(tokio::join!(biased; shop.ask("nest"), stopping).0, Ok(()));
+    let world = shop.actors.shared.world();
+    let late = within(world, Deadline::after(world, 2 * SECOND), Box::pin(shop.ask("0"))).await;
+    assert_eq!(late, Ok(Err(Cause::Moved)));
 }
 
 #[tokio::test(start_paused = true)]

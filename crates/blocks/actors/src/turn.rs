@@ -67,7 +67,7 @@ impl Drop for Turn {
         let now = self.visit.of.world().mono();
         self.visit.with(|actor| {
             if *self.is_unanswered.get_mut() {
-                (actor.is_stale, actor.confirmed) = (true, None);
+                (actor.is_stale, actor.confirmed) = (true, 0);
                 actor.rare().cut_off_at = Some(now);
             }
             actor.used_at = now;
@@ -296,7 +296,7 @@ impl Turn {
 
     /// Whether the app is known to have the actor.
     pub(crate) fn is_confirmed(&self) -> bool {
-        self.visit.with(|actor| actor.confirmed) == Some(self.shared().doubts.load(Relaxed))
+        self.visit.with(|actor| actor.confirmed) == self.shared().doubts.load(Relaxed)
     }
 
     /// Has the app drop the actor, and forgets it. After a failure the actor stays known.
@@ -341,7 +341,7 @@ impl Turn {
         // The SDKs make up such a name for a timer that has none, so an activation hook would set it a second time.
         let unnamed = format!("{id}_Timer_");
         self.visit.with(|actor| {
-            actor.confirmed = None;
+            actor.confirmed = 0;
             actor
                 .rare
                 .iter_mut()
@@ -368,7 +368,7 @@ impl Turn {
         let cause = result.as_ref().err().map(ActorError::cause);
         self.is_unanswered.store(cause == Some(Cause::Unanswered), Relaxed);
         match cause {
-            None => self.visit.with(|actor| actor.confirmed = Some(before)),
+            None => self.visit.with(|actor| actor.confirmed = before),
             Some(Cause::Moved | Cause::Unanswered) => drop(doubts.fetch_add(1, Relaxed)),
             Some(_) => {}
         }

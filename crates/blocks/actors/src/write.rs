@@ -1,10 +1,10 @@
 //! The writes of an actor: one at a time, and only by the host that has activated it under the current ownership.
 
 use crate::{
-    Actors,
+    Actors, locked,
     ports::{ActorError, Cause},
     table::Visit,
-    tables::slot_of,
+    tables::{SLOTS, slot_of},
     tenure::Tenure,
     turn::ABANDONED_FOR,
 };
@@ -76,6 +76,15 @@ impl Actors {
     pub(crate) fn note_refused_write(&self, (actor_type, id): (&str, &str)) {
         if let Some(of) = self.hosted(actor_type) {
             of.visit(id).with(|actor| actor.is_stale = true);
+        }
+    }
+
+    /// Has every actor deactivated before its next turn.
+    pub(crate) fn mark_all_stale(&self) {
+        for of in locked(&self.types).values() {
+            (0..SLOTS).for_each(|slot| {
+                of.partition(slot).actors.values_mut().for_each(|it| it.is_stale = true)
+            });
         }
     }
 

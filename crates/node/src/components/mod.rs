@@ -415,12 +415,12 @@ impl Builder<'_> {
     ) -> Result<Vec<&'static str>, Failure> {
         let name = &component.head.name;
         let encryption = self.encryption(component, settings, backend)?;
-        if settings.switch("actorStateStore")? == Some(true) {
-            self.built.insert(name.clone(), Arc::new(outrigger_actors::api::ActorStore));
-        }
-        if sharded::is_sharded(component) || replicated::is_replicated(component) {
-            self.built.insert(name.clone(), Arc::new(outrigger_actors::api::SpreadStore));
-        }
+        let facts = outrigger_actors::api::StoreFacts {
+            is_for_actors: settings.switch("actorStateStore")? == Some(true),
+            is_spread: sharded::is_sharded(component) || replicated::is_replicated(component),
+            settings: BuildHasherDefault::<DefaultHasher>::new().hash_one(settings.whole()),
+        };
+        self.built.insert(name.clone(), Arc::new(facts));
         let durability = durability(component, settings, backend)?;
         let prefix = self.state_prefix(name, settings, backend)?;
         let start = prefix.start(&self.app.id, &self.app.namespace, name);

@@ -3,6 +3,7 @@
 use super::{
     codes,
     operation::{self, Invocation, hosting, is_upsert, of_store, recoded, to_headers},
+    store,
     stream::{any, subscribe},
     times::{self, Written},
 };
@@ -72,7 +73,7 @@ async fn get(
 ) -> Answer<pb::GetActorStateResponse> {
     let pb::GetActorStateRequest { actor_type, actor_id, key } = request.into_inner();
     let found =
-        operation::state(&x.host, &x.trace, (&actor_type, &actor_id))?.get(&key, x.deadline).await;
+        store::open(&x.host, &x.trace, (&actor_type, &actor_id))?.get(&key, x.deadline).await;
     let found =
         found.map_err(|fault| recoded(&codes::STATE_GET, "error getting actor state", &fault))?;
     let expiry = found
@@ -88,7 +89,7 @@ async fn save(x: Call, request: Request<pb::ExecuteActorStateTransactionRequest>
     let pb::ExecuteActorStateTransactionRequest { actor_type, actor_id, operations } =
         request.into_inner();
     let refused = |fault| operation::refused_save(&x.host, (&actor_type, &actor_id), fault);
-    let scope = operation::state(&x.host, &x.trace, (&actor_type, &actor_id)).map_err(refused)?;
+    let scope = store::open(&x.host, &x.trace, (&actor_type, &actor_id)).map_err(refused)?;
     let change = |it: pb::TransactionalActorStateOperation| {
         let value = is_upsert(&it.operation_type, &it.key)?
             .then(|| (it.value.unwrap_or_default().value.into(), None));

@@ -4,6 +4,7 @@ use super::{
     codes,
     messages::{ActorChange, ActorOperation, ActorReminder, ActorSchedule},
     operation::{self, Invocation, is_upsert, recoded, to_headers},
+    store,
     times::{self, Written},
 };
 use bytes::Bytes;
@@ -102,7 +103,7 @@ async fn save(
 ) -> Result<Empty, Fault> {
     let [actor_type, id] = request.path()?;
     let refused = |fault| operation::refused_save(x.host, (&actor_type, &id), fault);
-    let scope = operation::state(x.host, x.trace, (&actor_type, &id)).map_err(refused)?;
+    let scope = store::open(x.host, x.trace, (&actor_type, &id)).map_err(refused)?;
     let change = |ActorOperation { operation, request, .. }: ActorOperation<'_>| {
         let ActorChange { key, value, etag, metadata, .. } = request.unwrap_or_default();
         let (key, etag) = (key.unwrap_or_default(), etag.filter(|it| !it.is_empty()));
@@ -132,7 +133,7 @@ async fn get(
     request: Request<'_, GetActorState>,
 ) -> Result<Option<WithHeaders<Content>>, Fault> {
     let ([actor_type, id, _], key) = (request.path()?, x.path_after(5)?);
-    let found = operation::state(x.host, x.trace, (&actor_type, &id))?.get(&key, x.deadline).await;
+    let found = store::open(x.host, x.trace, (&actor_type, &id))?.get(&key, x.deadline).await;
     let found =
         found.map_err(|fault| recoded(&codes::STATE_GET, "error getting actor state", &fault))?;
     Ok(found.filter(|item| !item.data.is_empty()).map(|item| {

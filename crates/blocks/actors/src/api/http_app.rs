@@ -367,6 +367,7 @@ impl App for HttpApp {
     ) -> BoxFuture<'a, Result<Reply, ActorError>> {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
+            super::store::admit(&host, actor, request).await?;
             let result = self.send(&host, actor, request, chain).await;
             if result.is_err() && matches!(request, Request::Reminder(..)) {
                 self.has_failed.store(true, Relaxed);

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `http.rs`, `grpc.rs`, `operation.rs` | Dapr's API |
 //! | `operator.rs`, `problems.rs` | what operators see |
+//! | `store.rs` | the state store of actors |
 //! | `times.rs` | the times of reminders and timers, as clients write them |
 //! | `service.rs` | the actors of an app: when it hosts them, and how other hosts are reached |
 //! | `http_app.rs`, `stream.rs` | the callbacks of an HTTP app, and of one that opens a gRPC stream |
@@ -17,10 +18,12 @@ mod operation;
 pub mod operator;
 pub(crate) mod problems;
 pub(crate) mod service;
+mod store;
 mod stream;
 mod times;
 
-pub use operation::{ActorPolicy, ActorStore, SpreadStore};
+pub use operation::ActorPolicy;
+pub use store::StoreFacts;
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

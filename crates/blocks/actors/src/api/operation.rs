@@ -16,7 +16,7 @@ use outrigger_server::{
     names,
     trace::Trace,
 };
-use outrigger_state::{Change, KEY_SEPARATOR, api::Scope};
+use outrigger_state::{Change, api::Scope};
 use std::{sync::Arc, time::Duration};
 use tonic::Code;
 
@@ -39,18 +39,6 @@ const OWN_HEADERS: [&str; 8] = [
 ];
 
 pub(super) type Actor<'a> = (&'a str, &'a str);
-
-/// Marks the state store of its name as that of actors.
-#[derive(Debug)]
-pub struct ActorStore;
-
-impl Component for ActorStore {}
-
-/// Marks a state store with shards or sites. A move leaves the keys of actors behind, and an actor would be active at each site.
-#[derive(Debug)]
-pub struct SpreadStore;
-
-impl Component for SpreadStore {}
 
 /// The policy of the calls to the type of its name; with an empty name, to all other types.
 #[derive(Debug)]
@@ -103,7 +91,7 @@ pub(super) fn check_type(name: &str) -> Result<(), Fault> {
     check_name("actorType", name)
 }
 
-fn check((actor_type, id): Actor<'_>) -> Result<(), Fault> {
+pub(super) fn check((actor_type, id): Actor<'_>) -> Result<(), Fault> {
     check_type(actor_type).and_then(|()| check_name("actorId", id))
 }
 
@@ -232,40 +220,6 @@ fn of_call(error: ActorError) -> Fault {
         Cause::Unanswered => failed(&format!("{error}; the method may have run")),
         _ => failed(&error),
     }
-}
-
-/// The keys of an actor in the app's store for actors.
-pub(super) fn state<'a>(
-    host: &'a Host,
-    trace: &'a Trace,
-    actor: Actor<'_>,
-) -> Result<Scope<'a>, Fault> {
-    check(actor)?;
-    let used = &find(host)?.store;
-    let name = used.get().cloned().unwrap_or_else(|| store_name(host));
-    if host.components.load().of::<SpreadStore>().contains_key(&name) {
-        let message = format!("actors cannot use {name}, since it is sharded or replicated");
-        return Err(Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message));
-    }
-    let scope = Scope::open(host, trace, &name, &[actor.0, actor.1, ""].join(KEY_SEPARATOR))
-        .map_err(|fault| {
-            let message =
-                format!("actors have no state store: {}", fault.message().trim_end_matches('.'));
-            Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message)
-        })?;
-    used.get_or_init(|| name);
-    Ok(scope)
-}
-
-/// The store that the components give to actors now.
-pub(super) fn store_name(host: &Host) -> String {
-    host.components
-        .load()
-        .of::<ActorStore>()
-        .keys()
-        .next()
-        .map_or("statestore", String::as_str)
-        .to_owned()
 }
 
 /// A failure of the state store, under the code of an operation on actors.

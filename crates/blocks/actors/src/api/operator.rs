@@ -9,7 +9,7 @@ use super::{
     operation::{self, check_type, find, of_store, recoded},
     problems::stored_types,
     service::parts_of,
-    times,
+    store, times,
 };
 use crate::{Actors, Reminder, ports::Report};
 use futures_util::future::{join_all, try_join_all};
@@ -175,7 +175,7 @@ async fn state(
     request: Request<'_, ListActorState>,
 ) -> Result<Json<ActorStatePage>, Fault> {
     let ([actor_type, id], StateSelection { after }) = (request.path()?, request.query());
-    let listed = operation::state(x.host, x.trace, (&actor_type, &id))?
+    let listed = store::open(x.host, x.trace, (&actor_type, &id))?
         .list(after.get().unwrap_or_default(), x.deadline)
         .await;
     let (found, next) =

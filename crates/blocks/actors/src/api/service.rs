@@ -1,6 +1,6 @@
 //! [`Service`]: the actors of one app in a runtime. It hosts them while the app is there, and connects them to the other hosts.
 
-use super::{http_app::HttpApp, stream::StreamApp};
+use super::{http_app::HttpApp, store::UsedStore, stream::StreamApp};
 use crate::{
     ActorError, Actors, App, Cause, Message, Peers, Response, TypeSettings, locked, ports::Report,
 };
@@ -15,7 +15,7 @@ use outrigger_work::{LEASE, RETRY_DELAY};
 use prost::Message as _;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock, Weak, atomic::Ordering::Relaxed},
+    sync::{Arc, Mutex, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use tokio::sync::watch;
@@ -41,8 +41,8 @@ pub(crate) struct Service {
     /// The open streams of the app. The latest gets the callbacks.
     pub(super) streams: watch::Sender<Vec<(Arc<StreamApp>, Types)>>,
     health: Mutex<HealthWatch>,
-    /// The state store that actors have used. It stays, since the app has their state in memory.
-    pub(super) store: OnceLock<String>,
+    pub(super) store: UsedStore,
+    host: Weak<Host>,
 }
 
 /// The process and the app in the name of a member, and the name of its service in that process.
@@ -79,6 +79,7 @@ impl Service {
             streams,
             health,
             store,
+            host: Arc::downgrade(host),
         });
         host.directory.serve(name, Arc::downgrade(&service) as _);
         service
@@ -86,15 +87,6 @@ impl Service {
 
     pub(crate) fn of(host: &Host) -> Option<&Arc<Self>> {
         host.part().get()
-    }
-
-    pub(crate) fn warn_of_new_store(&self, host: &Host) {
-        let named = super::operation::store_name(host);
-        if let Some(used) = self.store.get().filter(|it| **it != named) {
-            tracing::warn!(
-                "actors keep the state store {used} until a restart, and then use {named}"
-            );
-        }
     }
 
     async fn warn_of_other_apps(&self, types: Vec<String>) {
@@ -191,6 +183,7 @@ impl Service {
             );
         }
         self.types.send_replace(Some(types.clone()));
+        self.host.upgrade().into_iter().for_each(|host| self.follow_store(&host));
         let health = locked(&self.health).clone();
         let warning = stay.run_until_cancelled(Box::pin(
             self.warn_of_other_apps(types.keys().cloned().collect()),

@@ -261,6 +261,7 @@ impl App for StreamApp {
     ) -> BoxFuture<'a, Result<Reply, ActorError>> {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
+            super::store::admit(&host, actor, request).await?;
             let result = self.send(fresh_id(&*host.world), actor, request, chain).await;
             if result.as_ref().is_err_and(|error| error.cause() == Cause::Unanswered) {
                 host.world.sleep(HANDLERS_GRACE).await;

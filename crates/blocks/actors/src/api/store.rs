@@ -1,0 +1,121 @@
+//! The state store of actors: which one it is, and what follows when a reload changes it.
+
+use super::{operation::Actor, service::Service};
+use crate::{ActorError, Cause, Request, locked};
+use outrigger_kernel::Deadline;
+use outrigger_server::{
+    Component, Host,
+    errors::{Fault, catalogue},
+    trace::Trace,
+};
+use outrigger_state::{KEY_SEPARATOR, api::Scope};
+use std::{sync::Mutex, time::Duration};
+
+/// The timeout of the read that shows whether the store answers.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What actors must know of the state store of its name.
+#[derive(Debug)]
+pub struct StoreFacts {
+    /// Whether it has `actorStateStore`.
+    pub is_for_actors: bool,
+    /// Whether it has shards or sites. A move leaves the keys of actors behind, and an actor would be active at each site.
+    pub is_spread: bool,
+    /// A hash of its type and settings.
+    pub settings: u64,
+}
+
+impl Component for StoreFacts {}
+
+/// The name and the settings of the store that actors use. The name stays, since the app has their state in memory.
+#[derive(Default)]
+pub(super) struct UsedStore(Mutex<Option<(String, u64)>>);
+
+/// The store that the components give to actors now.
+fn named(host: &Host) -> String {
+    let components = host.components.load();
+    let marked = components.of::<StoreFacts>().iter().find(|(_, it)| it.is_for_actors);
+    marked.map_or("statestore", |(name, _)| name).to_owned()
+}
+
+fn settings(host: &Host, name: &str) -> Option<u64> {
+    host.components.load().of::<StoreFacts>().get(name).map(|it| it.settings)
+}
+
+impl UsedStore {
+    /// Its name. The first that exists is kept.
+    pub(super) fn choose(&self, host: &Host) -> String {
+        let mut used = locked(&self.0);
+        if let Some((name, _)) = &*used {
+            return name.clone();
+        }
+        let name = named(host);
+        *used = settings(host, &name).map(|settings| (name.clone(), settings));
+        name
+    }
+}
+
+impl Service {
+    /// Follows a reload of the components.
+    pub(crate) fn follow_store(&self, host: &Host) {
+        if self.types.borrow().as_ref().is_some_and(|it| !it.is_empty()) {
+            self.store.choose(host);
+        }
+        let Some((used, known)) = &mut *locked(&self.store.0) else { return };
+        let Some(settings) = settings(host, used) else {
+            return tracing::warn!(
+                "actors have no state until their store {used} is back, or until a restart"
+            );
+        };
+        // It may be another server now, with other values than those that the app has in memory.
+        if std::mem::replace(known, settings) != settings {
+            self.actors.mark_all_stale();
+        }
+        let named = named(host);
+        if named != *used {
+            tracing::warn!(
+                "actors keep the state store {used} until a restart, and then use {named}"
+            );
+        }
+    }
+}
+
+/// The keys of an actor in the app's store for actors.
+pub(super) fn open<'a>(
+    host: &'a Host,
+    trace: &'a Trace,
+    actor: Actor<'_>,
+) -> Result<Scope<'a>, Fault> {
+    super::operation::check(actor)?;
+    let name = super::operation::find(host)?.store.choose(host);
+    let refused = |message| Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message);
+    if host.components.load().of::<StoreFacts>().get(&name).is_some_and(|it| it.is_spread) {
+        return Err(refused(format!(
+            "actors cannot use {name}, since it is sharded or replicated"
+        )));
+    }
+    Scope::open(host, trace, &name, &[actor.0, actor.1, ""].join(KEY_SEPARATOR)).map_err(|fault| {
+        refused(format!("actors have no state store: {}", fault.message().trim_end_matches('.')))
+    })
+}
+
+/// Holds back a reminder that has failed while the store is missing or away, so that an outage does not use up its retries.
+pub(super) async fn admit(
+    host: &Host,
+    actor: Actor<'_>,
+    request: Request<'_>,
+) -> Result<(), ActorError> {
+    let Request::Reminder(_, job) = request else { return Ok(()) };
+    let has_failed = job.last.as_ref().is_some_and(|it| it.failure.is_some());
+    let used = Service::of(host).filter(|_| has_failed).and_then(|it| locked(&it.store.0).clone());
+    let Some((name, _)) = used else { return Ok(()) };
+    let trace = Trace::root(&*host.world, host.settings.sampling_rate.get());
+    let answers = match open(host, &trace, actor) {
+        Ok(scope) => {
+            let deadline = Deadline::after(&*host.world, PROBE_TIMEOUT);
+            Box::pin(scope.get("outrigger-probe", deadline)).await.is_ok()
+        }
+        Err(_) => settings(host, &name).is_some(),
+    };
+    answers.then_some(()).ok_or_else(|| Cause::Full.because("the state store is away"))
+}
