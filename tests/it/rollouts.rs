@@ -177,3 +177,38 @@ fn a_rollback_empties_the_caches_of_callers() -> Result<()> {
     until_all_calls_reach(&caller, "v1");
     Ok(())
 }
+
+#[test]
+fn retries_are_not_counted_and_a_trace_fails_once() -> Result<()> {
+    let (caller, _old) = begin(&["0%:manual"])?;
+    let _new = deploy(&caller, "v2", (500, 200))?;
+    eventually("the first step", || (status(&caller)["phase"] == "stepping").then_some(()));
+    let counted = || status(&caller)["outcomes"][0]["count"].as_u64().unwrap();
+    let preview = |more| call(&caller, &[("outrigger-version", "v2"), more]);
+    eventually("a counted preview", || {
+        (preview(("a", "b")) == "v2" && counted() > 0).then_some(())
+    });
+    let before = counted();
+    for _ in 0..100 {
+        preview(("outrigger-attempt", "2"));
+        preview(("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00"));
+    }
+    (0..50).for_each(|_| drop(preview(("a", "b"))));
+    let after = eventually("the report", || Some(counted()).filter(|it| *it > before + 50));
+    assert!(after < before + 100, "{before} {after}");
+    Ok(())
+}
+
+#[test]
+fn a_new_version_gets_the_events_that_the_old_one_keeps_failing() -> Result<()> {
+    let caller = Start::sidecar("web").components().ready()?;
+    let (_old, old) = deploy(&caller, "v1", (200, 500))?;
+    caller.post("/v1.0/publish/pubsub/paid", &json!(1))?;
+    drop(old.wait_for("/on/paid", 1));
+    eventually("the rollout", || {
+        stdout_of(&caller, &["rollout", "start", "shop", "v2", "99.9%:manual"]).ok()
+    });
+    let (_new, new) = deploy(&caller, "v2", (200, 200))?;
+    assert_eq!(new.wait_for("/on/paid", 1)[0]["data"], 1);
+    Ok(())
+}

@@ -402,7 +402,8 @@ impl Consumers {
         // A new version that has only a part of the messages must not hold up the rest.
         let has_room = split.share >= 1.0
             || self.entries.iter().any(|entry| rank(entry, true) == Some(0) && entry.credit() > 0);
-        let is_for_new = next.failed == 0 && split.is_for_new(hash) && has_room;
+        // Every second attempt is for the old version. The new one may be the fix for what that keeps failing.
+        let is_for_new = next.failed % 2 == 0 && split.is_for_new(hash) && has_room;
         let best = self
             .entries
             .iter()

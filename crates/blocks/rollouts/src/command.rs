@@ -73,7 +73,7 @@ pub(crate) enum RolloutCommand {
 #[derive(Debug, clap::Args)]
 pub(crate) struct AppArgs {
     /// The app, or ID.NAMESPACE.
-    #[arg(id = "target", value_name = "APP")]
+    #[arg(id = "target", value_name = "APP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     app: String,
     #[command(flatten)]
     args: ClientArgs,

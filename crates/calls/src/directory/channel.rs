@@ -342,14 +342,14 @@ impl AppChannel {
         request: Request<Body>,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
-        let watched = self.begin_watch();
+        let watched = self.begin_watch(request.headers());
         let mut result = self.send_with(request, timeouts).await;
         watched.into_iter().for_each(|it| it.end(&mut result));
         result
     }
 
-    fn begin_watch(&self) -> Option<Box<Watched>> {
-        self.watch.load().as_ref().map(|it| Watched::begin(Arc::clone(&**it), &self.world))
+    fn begin_watch(&self, headers: &http::HeaderMap) -> Option<Box<Watched>> {
+        Watched::begin(self.watch.load().as_ref()?, headers, &self.world)
     }
 
     /// Waits for a place under the local app's concurrency limit, which is held until the result is dropped. The caller
@@ -513,7 +513,7 @@ impl AppChannel {
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
         let trace = request.head.headers.get(header::TRACE).cloned();
-        let watched = self.begin_watch();
+        let watched = self.begin_watch(&request.head.headers);
         let mut result = self.exchange(request, timeouts).await;
         watched.into_iter().for_each(|it| it.end(&mut result));
         let mut response = result?;

@@ -4,6 +4,7 @@ use super::{grpc::GRPC_STATUS, observed};
 use crate::{Body, CallError};
 use http::{HeaderMap, Response};
 use outrigger_kernel::{Mono, World};
+use outrigger_resilience::{header, sticky_key};
 use std::{sync::Arc, time::Duration};
 
 /// A call whose caller gives up after this time, without a response, has failed.
@@ -14,8 +15,8 @@ pub trait CallWatch: Send + Sync {
     /// A call begins. The result is dropped when its response is complete, or has begun as a stream.
     fn begin(&self) -> Box<dyn Send + Sync>;
 
-    /// A call has ended. Its response `took` so long to begin.
-    fn end(&self, took: Duration, has_failed: bool);
+    /// A call has ended. Its response `took` so long to begin. `trace` is the hash of its trace id.
+    fn end(&self, took: Duration, has_failed: bool, trace: Option<u64>);
 }
 
 /// One call. It is reported when this is dropped, so also if its caller has given up.
@@ -23,6 +24,7 @@ pub(crate) struct Watched {
     watch: Option<Arc<dyn CallWatch>>,
     open: Option<Box<dyn Send + Sync>>,
     world: Arc<dyn World>,
+    trace: Option<u64>,
     began: Mono,
     took: Option<Duration>,
     has_failed: bool,
@@ -35,16 +37,30 @@ fn is_failure(headers: &HeaderMap) -> bool {
         .is_some_and(|code| ["2", "4", "12", "13", "14", "15"].iter().any(|it| code == it))
 }
 
+/// The hash of the trace id of a request.
+pub(crate) fn trace_hash(headers: &HeaderMap) -> Option<u64> {
+    Some(sticky_key(headers.get(header::TRACE)?.as_bytes().get(3..35)?))
+}
+
 impl Watched {
-    pub(crate) fn begin(watch: Arc<dyn CallWatch>, world: &Arc<dyn World>) -> Box<Self> {
-        Box::new(Self {
+    /// `None` for a retry: those go to the old version, which would seem the worse for it.
+    pub(crate) fn begin(
+        watch: &Arc<dyn CallWatch>,
+        headers: &HeaderMap,
+        world: &Arc<dyn World>,
+    ) -> Option<Box<Self>> {
+        if headers.contains_key(header::ATTEMPT) {
+            return None;
+        }
+        Some(Box::new(Self {
             open: Some(watch.begin()),
-            watch: Some(watch),
+            watch: Some(Arc::clone(watch)),
+            trace: trace_hash(headers),
             world: Arc::clone(world),
             began: world.mono(),
             took: None,
             has_failed: false,
-        })
+        }))
     }
 
     pub(crate) fn end(mut self: Box<Self>, result: &mut Result<Response<Body>, CallError>) {
@@ -79,7 +95,8 @@ impl Drop for Watched {
     fn drop(&mut self) {
         if let Some(watch) = &self.watch {
             let took = self.took.unwrap_or_else(|| self.world.mono().since(self.began));
-            watch.end(took, self.has_failed || self.took.is_none() && took >= ABANDONED_AFTER);
+            let is_abandoned = self.took.is_none() && took >= ABANDONED_AFTER;
+            watch.end(took, self.has_failed || is_abandoned, self.trace);
         }
     }
 }

@@ -69,6 +69,7 @@ routes! {
 fn named(x: &Exchange<'_>, name: &str) -> Result<App, Fault> {
     let (id, namespace) = name.split_once('.').unwrap_or((name, &x.host.namespace));
     let is_name = !id.is_empty()
+        && !namespace.contains('.')
         && name.len() <= 320
         && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
     is_name
