@@ -306,6 +306,8 @@ fn a_get_keeps_its_streamed_body_and_rules_with_other_headers_share_no_cached_re
         ["/a", "/b", "/a"].map(|it| shop.get(it, &[]).json()["headers"]["tenant"].take()),
         ["a", "b", "a"]
     );
+    http::send(shop.port, "PUT", "/b", &[], b"")?;
+    assert!(shop.get("/a", &[]).header("cache-status").unwrap().contains("fwd=miss"));
     assert_eq!(shop.raw("GET /find HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n3\r\ntea\r\n0\r\n\r\n")?.json()["bytes"], 3);
     Ok(())
 }

@@ -93,7 +93,7 @@ struct CacheState {
     /// URLs whose responses are not shareable, and until when.
     unshared: Store<u64, Mono>,
     /// Write counters by URL, which are part of the key, so that one caller's write invalidates the entries of all
-    /// callers. Empty unless there are key headers.
+    /// callers.
     writes: Box<[AtomicU64]>,
     hasher: RandomState,
 }
@@ -145,11 +145,8 @@ impl HttpCache {
             let flights =
                 SingleFlightSettings { waiters_max: WAITERS_MAX, forget_after: LOAD_WITHIN };
             let bounds = StoreBounds { entries_max: UNSHARED_MAX, bytes_max: usize::MAX / 2 };
-            let has_key_headers = !self.settings.key_headers.is_empty();
             Arc::new(CacheState {
-                writes: (0..if has_key_headers { WRITE_COUNTERS } else { 0 })
-                    .map(|_| AtomicU64::new(0))
-                    .collect(),
+                writes: (0..WRITE_COUNTERS).map(|_| AtomicU64::new(0)).collect(),
                 cache: ResponseCache::new(self.settings.cache.clone()),
                 settings: self.settings.clone(),
                 flights: SingleFlight::new(flights),
@@ -164,10 +161,8 @@ impl CacheState {
     /// The scope of the cache key: target, write counter and key headers.
     fn scope(&self, target: &Target, request: &Outgoing) -> String {
         let (mut scope, headers) = (target.scope(), &request.head.headers);
-        if let Some(writes) = self.writes(target, request) {
-            scope.push('\n');
-            scope.push_str(&writes.load(Ordering::Acquire).to_string());
-        }
+        scope.push('\n');
+        scope.push_str(&self.writes(target, request).load(Ordering::Acquire).to_string());
         for name in self.settings.key_headers.iter().chain(&[
             marks::GATEWAY,
             marks::VERSION,
@@ -184,13 +179,10 @@ impl CacheState {
         scope
     }
 
-    /// The write counter for the URL of `request`, if writes are counted.
-    fn writes(&self, target: &Target, request: &Outgoing) -> Option<&AtomicU64> {
-        if self.writes.is_empty() {
-            return None;
-        }
+    /// The write counter for the URL of `request`.
+    fn writes(&self, target: &Target, request: &Outgoing) -> &AtomicU64 {
         let hash = self.hasher.hash_one((target.scope(), request.head.uri.to_string()));
-        self.writes.get(usize::try_from(hash).unwrap_or_default() % WRITE_COUNTERS)
+        &self.writes[usize::try_from(hash).unwrap_or_default() % WRITE_COUNTERS]
     }
 
     fn hash(&self, cache_request: &CacheRequest) -> u64 {
@@ -295,7 +287,7 @@ impl Invoker {
                     state.cache.after(&head, response.status(), world.mono());
                     let failed =
                         response.status().is_client_error() || response.status().is_server_error();
-                    if let Some(writes) = writes.filter(|_| !failed && !method.is_safe()) {
+                    if !failed && !method.is_safe() {
                         writes.fetch_add(1, Ordering::AcqRel);
                     }
                 }

@@ -72,6 +72,8 @@ async def use_http(client):
             await asyncio.sleep(0.1)
     assert await (await client.get("/words/a%20b")).json() == {"text": "a b"}
     assert (await client.get("/words/a")).headers["grpc-trailer-cursor"] == "7"
+    for name, status in (("a!b", 200), ("a-bin", 400)):
+        assert (await client.get("/words/a", headers={name: "!"})).status == status
 
     async with client.ws_connect("/socket", protocols=["chat"]) as ws:
         assert (ws.protocol, await ws.receive_str()) == ("chat", "welcome")

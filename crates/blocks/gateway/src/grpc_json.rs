@@ -3,6 +3,7 @@
 use crate::{
     backend::Forward, client::remove_where, matching::canonical, refusal::Refusal, upload,
 };
+use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use http_body::Frame;
@@ -62,7 +63,7 @@ fn prefixed(prefix: &str, metadata: &HeaderMap) -> Vec<(HeaderName, HeaderValue)
     .collect()
 }
 
-fn metadata(mut headers: HeaderMap) -> HeaderMap {
+fn metadata(mut headers: HeaderMap) -> Result<HeaderMap, Status> {
     let named = headers.iter().filter_map(|(name, value)| {
         Some((HeaderName::try_from(name.as_str().strip_prefix(METADATA)?).ok()?, value.clone()))
     });
@@ -72,12 +73,21 @@ fn metadata(mut headers: HeaderMap) -> HeaderMap {
         .collect();
     headers.extend(named);
     outrigger_calls::strip_hop_by_hop(&mut headers);
-    remove_where(&mut headers, is_protocol);
+    let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"-_.".contains(&it);
+    remove_where(&mut headers, |name| is_protocol(name) || !name.as_str().bytes().all(is_legal));
+    let is_base64 = |it: &HeaderValue| {
+        it.to_str().is_ok_and(|it| STANDARD_NO_PAD.decode(it.trim_end_matches('=')).is_ok())
+    };
+    if let Some((name, _)) =
+        headers.iter().find(|(name, it)| name.as_str().ends_with("-bin") && !is_base64(it))
+    {
+        return Err(Status::new(3, format!("the metadata {name} is not in Base64")));
+    }
     headers.extend(
         [(header::CONTENT_TYPE, "application/grpc"), (header::TE, "trailers")]
             .map(|(name, it)| (name, HeaderValue::from_static(it))),
     );
-    headers
+    Ok(headers)
 }
 
 impl Forward<'_> {
@@ -87,19 +97,18 @@ impl Forward<'_> {
         content: Body,
     ) -> Result<Reply, Refusal> {
         let content = upload::read(self.x.host, content).await?;
-        let call = match transcoder.call(
+        let call = transcoder.call(
             &self.head.method,
             self.path.as_str(),
             self.head.uri.query().unwrap_or_default(),
             &content,
-        ) {
-            Ok(call) => call,
+        );
+        let headers = metadata(std::mem::take(&mut self.head.headers));
+        let (call, headers) = match call.and_then(|call| Ok((call, headers?))) {
+            Ok(both) => both,
             Err(status) => return Ok(json(status.http(), body::full(status.json()))),
         };
-        let (path, headers) = (
-            &canonical(&call.path).map_err(|_| Refusal::no_route())?,
-            metadata(std::mem::take(&mut self.head.headers)),
-        );
+        let path = &canonical(&call.path).map_err(|_| Refusal::no_route())?;
         let (timeouts, message) = (self.timeouts(call.is_stream), body::full(call.message.clone()));
         let sent = OutsideCall {
             method: Method::POST,

@@ -5,7 +5,7 @@
 //! | what happened | sent again |
 //! |---|---|
 //! | an idle connection turned out closed before anything was written | yes, whatever the method |
-//! | the same, after something was written, and no byte came back | if the method may be repeated (RFC 9110 9.2.2) |
+//! | the same, after something was written, and no byte came back | if the method may be repeated (RFC 9110 9.2.2), and the close was prompt or a reset |
 //! | HTTP/2 said that it did not look at the stream (refused, or after a GOAWAY) | yes |
 //! | a new connection failed | no: that is an error to report |
 //!
@@ -26,7 +26,10 @@ use http::{
     header::{CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TRANSFER_ENCODING},
     uri::{Authority, PathAndQuery, Scheme},
 };
-use std::sync::Arc;
+use std::{error::Error, io, sync::Arc, time::Duration};
+
+/// A later close has not crossed the request on its way. A server that closes without having read the request resets the connection.
+const CROSSES_WITHIN: Duration = Duration::from_millis(500);
 
 /// How to continue after an exchange without a response.
 enum Next {
@@ -82,7 +85,7 @@ impl Pool {
         let spare = if reused { outgoing.replay() } else { None };
         let traffic = Arc::clone(&connection.traffic);
         let (read, written) = (traffic.read(), traffic.written());
-        let request = self.request_for_http1(outgoing);
+        let (request, began) = (self.request_for_http1(outgoing), self.world().mono());
         let upload = request.body().progress();
         let may_repeat = is_idempotent(request.method())
             && outgoing.head.extensions.get::<crate::SentOnce>().is_none();
@@ -101,7 +104,11 @@ impl Pool {
                     self.broken("it switched protocols without being asked to", false),
                 ));
             }
-            Ok(Ok((response, connection))) => {
+            Ok(Ok((response, mut connection))) => {
+                connection
+                    .iter_mut()
+                    .filter(|_| !reused)
+                    .for_each(|it| it.note_keep_alive(response.headers()));
                 let done = upload.is_none_or(|upload| upload.ended());
                 let (mut head, incoming) = response.into_parts();
                 head.version = Version::HTTP_11;
@@ -123,7 +130,8 @@ impl Pool {
         }
         let ExchangeError { error, request } = failed;
         let nothing_sent = request.is_some() || traffic.written() == written;
-        let repeatable = nothing_sent || (may_repeat && traffic.read() == read);
+        let was_stale = self.world().mono().since(began) < CROSSES_WITHIN || is_reset(&error);
+        let repeatable = nothing_sent || (may_repeat && was_stale && traffic.read() == read);
         let restored = match (request, spare) {
             (Some(request), _) => {
                 let (head, body) = request.into_parts();
@@ -272,6 +280,13 @@ impl Pool {
 fn origin_form(uri: &Uri) -> Uri {
     let root = || PathAndQuery::from_static("/");
     Uri::from(uri.path_and_query().cloned().unwrap_or_else(root))
+}
+
+fn is_reset(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|it| it.downcast_ref::<io::Error>());
+    cause.is_some_and(|it| {
+        matches!(it.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
+    })
 }
 
 /// Whether the method is idempotent (RFC 9110).

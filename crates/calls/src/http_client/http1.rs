@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{BoxError, DeferredWaker, Timeouts};
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::{
     body::Incoming,
@@ -27,6 +27,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Waker, ready},
+    time::Duration,
 };
 
 /// An HTTP/1.1 connection.
@@ -38,6 +39,8 @@ pub(super) struct Http1Connection {
     waker: DeferredWaker,
     /// When the connection was last returned to the pool.
     pub(super) used: Mono,
+    /// For how long it may be idle, by what the server has announced.
+    pub(super) idle_max: Duration,
     lifetime: Lifetime,
     /// The pool's permit, held while the connection is in use.
     pub(super) permit: Option<Permit>,
@@ -73,7 +76,30 @@ impl Http1Connection {
         builder.max_headers(HEADERS_MAX).max_header_size(HEAD_BYTES_MAX);
         let (sender, driver) = builder.handshake(TokioIo::new(io)).await?;
         let waker = DeferredWaker::default();
-        Ok(Box::new(Self { sender, driver, traffic, waker, used: now, lifetime, permit: None }))
+        Ok(Box::new(Self {
+            sender,
+            driver,
+            traffic,
+            waker,
+            used: now,
+            idle_max: Duration::MAX,
+            lifetime,
+            permit: None,
+        }))
+    }
+
+    /// Follows `Keep-Alive: timeout=N`, with a margin, so that no request meets the server's close.
+    pub(super) fn note_keep_alive(&mut self, headers: &HeaderMap) {
+        let parts = headers
+            .get("keep-alive")
+            .and_then(|it| it.to_str().ok())
+            .unwrap_or_default()
+            .split(',');
+        let mut seconds =
+            parts.filter_map(|it| it.trim().strip_prefix("timeout=")?.parse::<u32>().ok());
+        if let Some(seconds) = seconds.find(|it| *it > 0) {
+            self.idle_max = Duration::from_millis(800) * seconds;
+        }
     }
 
     /// Counts an exchange.

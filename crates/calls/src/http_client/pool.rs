@@ -302,7 +302,7 @@ impl Pool {
                 lock(&self.idle_http1).clear();
                 return None;
             }
-            if connection.is_spent(now) {
+            if connection.is_spent(now) || unused >= connection.idle_max {
                 continue;
             }
             if unused > CHECK_AFTER {

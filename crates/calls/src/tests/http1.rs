@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::BodyExt;
+use outrigger_kernel::World;
 use outrigger_sim::SimWorld;
 use std::time::Duration;
 use tokio::{io::AsyncWriteExt, sync::mpsc};
@@ -466,4 +467,34 @@ async fn an_app_can_listen_on_a_unix_socket() {
     };
     Box::pin(soon(&world, async { tokio::join!(serve, calls) })).await;
     std::fs::remove_dir_all(&folder).unwrap();
+}
+
+#[tokio::test]
+async fn a_request_that_the_server_has_had_for_a_while_is_not_sent_again() {
+    let world = SimWorld::new(1);
+    let server = Server::raw(&world, |mut socket, _| async move {
+        read_head(&mut socket).await;
+        write(&mut socket, OK).await;
+        read_head(&mut socket).await;
+        SimWorld::new(1).sleep(Duration::from_millis(600)).await;
+    })
+    .await;
+    let channel = server.channel(&world, Http);
+    let delete = || Request::delete("/").body(body::empty()).unwrap();
+    send(&world, &channel, delete()).await.unwrap();
+    assert!(send(&world, &channel, delete()).await.is_err() && server.accepted() == 1);
+}
+
+#[tokio::test]
+async fn a_connection_is_not_used_near_the_timeout_that_its_server_announces() {
+    let world = SimWorld::new(1);
+    let server = Server::http1(&world, |_| async {
+        Response::builder().header("keep-alive", "timeout=1, max=99").body(body::empty()).unwrap()
+    })
+    .await;
+    let channel = server.channel(&world, Http);
+    send(&world, &channel, post("/", "a")).await.unwrap();
+    world.sleep(Duration::from_millis(850)).await;
+    send(&world, &channel, post("/", "a")).await.unwrap();
+    assert_eq!(server.accepted(), 2);
 }
