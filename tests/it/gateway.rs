@@ -3,6 +3,7 @@
 
 use crate::commands::{run, stdout_of};
 use anyhow::Result;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use outrigger_tests::{
     App, Folder, Node, Reply, Start,
     app::{Incoming, subscriptions},
@@ -598,5 +599,27 @@ fn a_session_keeps_its_place_under_each_rule() -> Result<()> {
     for kept in cookies.iter().map(|it| shop.get("/shop", &[("cookie", it)])) {
         assert_eq!((kept.status, kept.header("set-cookie")), (200, None));
     }
+    Ok(())
+}
+
+#[test]
+fn stalled_uploads_leave_an_endpoint_connections_for_others() -> Result<()> {
+    let (_, files) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, files.min(10_000), files)?;
+    let (app, port) = (App::start(echo)?, ports::free());
+    let endpoint = json!({"apiVersion": "dapr.io/v1alpha1", "kind": "HTTPEndpoint", "metadata": {"name": "shop"},
+        "spec": {"baseUrl": format!("http://127.0.0.1:{}", app.port)}});
+    let _gateway =
+        Start::gateway(port, &format!("{}---\n{endpoint}", route("all", &[TO_SHOP]))).ready()?;
+    let stall = |_| {
+        let mut connection = Connection::open(port)?;
+        connection.raw(b"POST /a HTTP/1.1\r\nhost: a\r\ncontent-length: 500000\r\n\r\na")?;
+        Ok(connection)
+    };
+    let _stalled = (0..520).map(stall).collect::<Result<Vec<_>>>()?;
+    eventually("a refusal", || {
+        http::send(port, "POST", "/a", &[], &[0; 70_000]).ok().filter(|it| it.status == 503)
+    });
+    assert_eq!(http::send(port, "POST", "/a", &[], b"small")?.status, 200);
     Ok(())
 }

@@ -53,7 +53,7 @@ impl Forward<'_> {
         let (content, ending) = if self.x.is_grpc {
             (content, None)
         } else {
-            upload::pass(self.x.host, content).await?
+            upload::pass(self.x.host, self.backend, content).await?
         };
         let headers = std::mem::take(&mut self.head.headers);
         let sent = self.send(self.call(headers, content)).await;

@@ -14,11 +14,18 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The longest pause in a body, and how long it may take beyond what its bytes allow.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The time that each byte allows: a kilobyte takes a second.
 const PER_BYTE: Duration = Duration::from_millis(1);
+
+/// The most bodies that stream at once, to apps and to endpoints: half of the connections that one of them can have.
+const STREAMING_MAX: [usize; 2] = [2_048, 512];
+
+/// The places of those bodies.
+struct Places([Arc<Semaphore>; 2]);
 
 /// Why the gateway has ended a body.
 pub(crate) type Ending = Arc<OnceLock<Refusal>>;
@@ -32,13 +39,23 @@ struct Guarded {
     waits_since: Option<Mono>,
     timer: LazyTimer,
     ending: Ending,
+    _place: Option<OwnedSemaphorePermit>,
 }
 
 fn too_large() -> Refusal {
     Refusal::new(&codes::TOO_LARGE, "the body is too large")
 }
 
-fn guard(host: &Host, body: Body) -> Result<(Body, Ending), Refusal> {
+fn too_many() -> Refusal {
+    Refusal::new(&codes::UNAVAILABLE, "too many bodies are being received")
+        .header(http::header::RETRY_AFTER, 1)
+}
+
+fn guard(
+    host: &Host,
+    body: Body,
+    place: Option<OwnedSemaphorePermit>,
+) -> Result<(Body, Ending), Refusal> {
     let (bytes_left, ending) = (host.settings.max_body_bytes, Ending::default());
     if body.size_hint().lower() > bytes_left as u64 {
         return Err(too_large());
@@ -52,13 +69,14 @@ fn guard(host: &Host, body: Body) -> Result<(Body, Ending), Refusal> {
         waits_since: None,
         timer,
         ending: Arc::clone(&ending),
+        _place: place,
     };
     Ok((body::streamed(guarded), ending))
 }
 
 /// Reads all of a body.
 pub(crate) async fn read(host: &Host, body: Body) -> Result<Bytes, Refusal> {
-    let (body, ending) = guard(host, body)?;
+    let (body, ending) = guard(host, body, None)?;
     let deadline = outrigger_kernel::Deadline::after(&*host.world, Duration::from_secs(3_600));
     Box::pin(read_body(host, body, deadline)).await.map_err(|fault| {
         match (ending.get(), fault.http()) {
@@ -67,20 +85,31 @@ pub(crate) async fn read(host: &Host, body: Body) -> Result<Bytes, Refusal> {
             (_, StatusCode::BAD_REQUEST) => {
                 Refusal::new(&codes::REQUEST, "the body has ended early")
             }
-            _ => Refusal::new(&codes::UNAVAILABLE, "too many bodies are being received")
-                .header(http::header::RETRY_AFTER, 1),
+            _ => too_many(),
         }
     })
 }
 
-/// The body for the backend.
-pub(crate) async fn pass(host: &Host, body: Body) -> Result<(Body, Option<Ending>), Refusal> {
+/// The body for `backend`.
+pub(crate) async fn pass(
+    host: &Host,
+    backend: &str,
+    body: Body,
+) -> Result<(Body, Option<Ending>), Refusal> {
     match body.size_hint().exact() {
         _ if body.is_end_stream() => Ok((body, None)),
         Some(length) if length <= REPLAY_BYTES_MAX as u64 => {
             Ok((body::full(read(host, body).await?), None))
         }
-        _ => guard(host, body).map(|(body, ending)| (body, Some(ending))),
+        _ => {
+            let Places(places) = host
+                .part()
+                .get_or_init(|| Places(STREAMING_MAX.map(|it| Arc::new(Semaphore::new(it)))));
+            let is_endpoint = host.components.load().endpoints.iter().any(|it| it == backend);
+            let place = Arc::clone(&places[usize::from(is_endpoint)]).try_acquire_owned();
+            let (body, ending) = guard(host, body, Some(place.map_err(|_| too_many())?))?;
+            Ok((body, Some(ending)))
+        }
     }
 }
 
