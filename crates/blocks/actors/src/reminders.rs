@@ -213,6 +213,14 @@ impl ActorType {
         };
         let started = self.world().wall();
         let result = if job.has_expired(started.0) {
+            if job.last.is_none() {
+                tracing::warn!(
+                    actor_type = self.name,
+                    id = key.1,
+                    reminder = key.2,
+                    "the ttl of a reminder has ended before it could fire"
+                );
+            }
             None
         } else {
             Some(turn.run(Request::Reminder(&key.2, &job)).await)

@@ -226,13 +226,25 @@ impl HttpApp {
         let Some(host) = self.host.upgrade().filter(|_| !types.is_empty()) else {
             return pending().await;
         };
+        let mut was_silent = false;
         for count in 1_u64.. {
             host.world.sleep(PROBE_INTERVALS.1).await;
             if self.channel.refuses_connections().await {
                 return;
-            } else if (self.has_failed.swap(false, Relaxed)
-                || count.is_multiple_of(PROBES_PER_CONFIG))
-                && let Some(Ok((StatusCode::OK, content))) = self.ask_config(&host).await
+            } else if !self.has_failed.swap(false, Relaxed)
+                && !count.is_multiple_of(PROBES_PER_CONFIG)
+            {
+                continue;
+            }
+            let answer = self.ask_config(&host).await;
+            let is_silent =
+                answer.as_ref().is_none_or(|it| matches!(it, Err(CallError::Timeout { .. })));
+            if !std::mem::replace(&mut was_silent, is_silent) && is_silent {
+                tracing::warn!(
+                    "the app does not answer, and keeps its actors unless it fails a check of --enable-app-health-check"
+                );
+            }
+            if let Some(Ok((StatusCode::OK, content))) = answer
                 && parse::<Config<'_>>(&content).is_ok_and(|it| it.types() != types)
             {
                 return;
