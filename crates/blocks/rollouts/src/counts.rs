@@ -123,20 +123,58 @@ impl Comparison {
 }
 
 impl Counts {
-    pub(crate) fn of(&mut self, is_event: bool) -> &mut Outcomes {
-        if is_event { &mut self.events } else { &mut self.calls }
+    /// Changes the outcomes of calls, or those of the events of a `topic`.
+    pub(crate) fn change(&mut self, topic: Option<u32>, change: impl Fn(&mut Outcomes)) {
+        let Some(topic) = topic else { return change(&mut self.calls) };
+        change(&mut self.events);
+        change(self.topics.entry(topic).or_default());
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
         self.calls.add(&other.calls);
         self.events.add(&other.events);
+        other.topics.iter().for_each(|(topic, it)| self.topics.entry(*topic).or_default().add(it));
     }
 
     pub(crate) fn count(&self) -> u64 {
         self.calls.count + self.events.count
     }
 
+    /// Its events of the topics that `other` has had too, and the rest.
+    fn events_beside(&self, other: &Self) -> [Outcomes; 2] {
+        let mut parts = [Outcomes::default(), Outcomes::default()];
+        // A runtime of an earlier release does not tell topics apart.
+        if [self, other].iter().any(|it| it.topics.is_empty() && it.events != parts[1]) {
+            parts[0].add(&self.events);
+        } else {
+            for (topic, it) in &self.topics {
+                parts[usize::from(!other.topics.contains_key(topic))].add(it);
+            }
+        }
+        parts
+    }
+
+    /// The number of its outcomes that can be compared with those of `old`, if that has any.
+    pub(crate) fn count_beside(&self, old: &Self) -> u64 {
+        if old.count() == 0 {
+            self.count()
+        } else {
+            self.calls.count + self.events_beside(old)[0].count
+        }
+    }
+
+    /// A topic that one version alone has says nothing about the other, except that a new one should not fail.
     pub(crate) fn compare(&self, old: &Self) -> impl Iterator<Item = Comparison> {
-        self.calls.compare(&old.calls, "calls").chain(self.events.compare(&old.events, "events"))
+        let ([shared, added], [of_old, _]) = (self.events_beside(old), old.events_beside(self));
+        let added = Comparison {
+            kind: "events of new topics",
+            what: Bad::Failed,
+            new: Sample { count: added.count, bad: added.failed },
+            old: Sample { count: old.count(), bad: old.calls.failed + old.events.failed },
+        };
+        self.calls
+            .compare(&old.calls, "calls")
+            .chain(shared.compare(&of_old, "events"))
+            .chain([added])
     }
 }

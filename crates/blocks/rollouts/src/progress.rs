@@ -272,8 +272,10 @@ impl Rollout {
             Phase::Baking => Some(self.baking_since_ms + self.bake_ms),
             _ => Some(0),
         };
+        let mut of_old = self.baseline.clone();
+        of_old.add(&old.counts);
         let (count, is_compared) =
-            (new.counts.count(), self.phase() != Phase::Baking && old.is_ready(now));
+            (new.counts.count_beside(&of_old), self.phase() != Phase::Baking && old.is_ready(now));
         let is_doubtful = || {
             new.counts
                 .compare(&old.counts)

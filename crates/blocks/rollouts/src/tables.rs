@@ -117,6 +117,9 @@ pub(crate) struct Counts {
     pub(crate) calls: Outcomes,
     #[prost(message, required, tag = "2")]
     pub(crate) events: Outcomes,
+    /// Those events again, by a hash of their topic.
+    #[prost(btree_map = "uint32, message", tag = "3")]
+    pub(crate) topics: std::collections::BTreeMap<u32, Outcomes>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -30,8 +30,8 @@ struct Tallied {
     round: Option<u64>,
     is_new: bool,
     counts: Counts,
-    /// What has begun in this round and not ended: whether it is an event, and when it began.
-    open: Tracker<(bool, Mono)>,
+    /// What has begun in this round and not ended: its topic if it is an event, and when it began.
+    open: Tracker<(Option<u32>, Mono)>,
     /// The traces whose failures were counted last, and when.
     failed: VecDeque<(u64, Mono)>,
     /// How many there have been in all rounds, and when the first was.
@@ -65,13 +65,13 @@ impl Tally {
     pub(crate) fn read(&self) -> (u64, Counts) {
         let (state, now) = (self.state(), self.world.mono());
         let mut counts = state.counts.clone();
-        for (is_event, began) in state.open.select(|it| Some(*it)) {
-            counts.of(is_event).record_open(now.since(began));
+        for (topic, began) in state.open.select(|it| Some(*it)) {
+            counts.change(topic, |it| it.record_open(now.since(began)));
         }
         (state.round.unwrap_or(0), counts)
     }
 
-    fn record(&self, is_event: bool, took: Duration, has_failed: bool) {
+    fn record(&self, topic: Option<u32>, took: Duration, has_failed: bool) {
         let Tallied { round: Some(_), is_new, counts, all, .. } = &mut *self.state() else {
             return;
         };
@@ -79,13 +79,13 @@ impl Tally {
         all.0 += 1;
         let is_warm =
             !*is_new || all.0 > WARM_UP.0 || now.since(*all.1.get_or_insert(now)) > WARM_UP.1;
-        counts.of(is_event).record(is_warm.then_some(took), has_failed);
+        counts.change(topic, |it| it.record(is_warm.then_some(took), has_failed));
     }
 }
 
 impl CallWatch for Tally {
     fn begin(&self) -> Box<dyn Send + Sync> {
-        Box::new(self.state().open.add((false, self.world.mono())))
+        Box::new(self.state().open.add((None, self.world.mono())))
     }
 
     fn end(&self, took: Duration, has_failed: bool, trace: Option<u64>) {
@@ -97,20 +97,25 @@ impl CallWatch for Tally {
             failed.truncate(ONE_FAILURE.1);
             failed.push_front((trace, now));
         }
-        self.record(false, took, has_failed);
+        self.record(None, took, has_failed);
     }
+}
+
+/// There are 256 hashes, so that a report stays small.
+fn hashed(topic: &str) -> Option<u32> {
+    Some((outrigger_resilience::sticky_key(topic.as_bytes()) % 256) as u32)
 }
 
 impl Observer for Tally {
     fn observe(&self, it: &Observation<'_>) {
         // Only the old version gets later attempts, and an event that has expired takes no time.
         if it.attempts <= 1 && it.count > 0 && !it.took.is_zero() {
-            self.record(true, it.took, matches!(it.outcome, Outcome::Failed(_)));
+            self.record(hashed(it.target.1), it.took, matches!(it.outcome, Outcome::Failed(_)));
         }
     }
 
-    fn begin_delivery(&self) -> Option<Box<dyn Send + Sync>> {
+    fn begin_delivery(&self, topic: &str) -> Option<Box<dyn Send + Sync>> {
         let state = self.state();
-        state.round.map(|_| Box::new(state.open.add((true, self.world.mono()))) as _)
+        state.round.map(|_| Box::new(state.open.add((hashed(topic), self.world.mono()))) as _)
     }
 }

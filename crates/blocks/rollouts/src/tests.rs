@@ -238,3 +238,26 @@ fn a_slow_version_is_checked_although_the_old_one_has_had_few_calls() {
     let next = baking.next(&with(&baking, 1, 40, 2_000), Wall(MINUTE), None, true);
     assert!(matches!(&next, Next::Become(it) if it.phase() == Phase::Checking), "{next:?}");
 }
+
+#[test]
+fn a_topic_of_one_version_neither_hides_failures_nor_counts_as_slow() {
+    // Each is a topic, its failures among 300 events, and their milliseconds.
+    let counts = |topics: &[(u32, u64, u64)]| {
+        let mut counts = Counts::default();
+        for (&(topic, failed, millis), at) in
+            topics.iter().flat_map(|it| (0..300).map(move |at| (it, at)))
+        {
+            counts.change(Some(topic), |it| {
+                it.record(Some(Duration::from_millis(millis)), at < failed)
+            });
+        }
+        counts
+    };
+    let is_worse =
+        |new, old| counts(new).compare(&counts(old)).any(|it| it.new.is_worse_than(it.old));
+    let plain = &[(1, 0, 10)];
+    assert!(!is_worse(&[(1, 0, 10), (2, 0, 1_000)], plain));
+    assert!(is_worse(&[(1, 0, 10), (2, 100, 10)], plain));
+    assert!(is_worse(&[(1, 60, 10)], &[(1, 0, 10), (2, 150, 10)]));
+    assert_eq!(counts(&[(2, 0, 10)]).count_beside(&counts(plain)), 0);
+}

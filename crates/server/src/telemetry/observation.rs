@@ -13,7 +13,7 @@ pub trait Observer: fmt::Debug + Send + Sync + 'static {
     fn observe(&self, observation: &Observation<'_>);
 
     /// The first attempt of a delivery begins. The result is dropped when it ends.
-    fn begin_delivery(&self) -> Option<Box<dyn Send + Sync>> {
+    fn begin_delivery(&self, _topic: &str) -> Option<Box<dyn Send + Sync>> {
         None
     }
 }

@@ -267,8 +267,8 @@ impl AppMetrics {
 
     /// Tells that observer that the first attempt of a delivery begins. It lasts until the result is dropped.
     #[must_use]
-    pub fn begin_delivery(&self) -> Option<Box<dyn Send + Sync>> {
-        self.config.delivery_observer.get()?.begin_delivery()
+    pub fn begin_delivery(&self, topic: &str) -> Option<Box<dyn Send + Sync>> {
+        self.config.delivery_observer.get()?.begin_delivery(topic)
     }
 
     /// Reports an operation to the observer. The path of a call is replaced by the pattern of `pathMatching` that it matches.

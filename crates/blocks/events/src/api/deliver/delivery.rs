@@ -159,7 +159,7 @@ impl TopicConsumer {
         let _open = batch
             .first()
             .filter(|it| it.attempt <= 1)
-            .and_then(|_| self.target.metrics.begin_delivery());
+            .and_then(|_| self.target.metrics.begin_delivery(&self.key.1));
         if let Some(route) = &self.route
             && !self.streams.ever_opened.load(Ordering::Acquire)
         {
