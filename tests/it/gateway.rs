@@ -616,10 +616,31 @@ fn stalled_uploads_leave_an_endpoint_connections_for_others() -> Result<()> {
         connection.raw(b"POST /a HTTP/1.1\r\nhost: a\r\ncontent-length: 500000\r\n\r\na")?;
         Ok(connection)
     };
-    let _stalled = (0..520).map(stall).collect::<Result<Vec<_>>>()?;
+    let mut stalled = Vec::<Result<_>>::new();
     eventually("a refusal", || {
+        stalled.extend((stalled.len()..3_000).take(300).map(stall));
         http::send(port, "POST", "/a", &[], &[0; 70_000]).ok().filter(|it| it.status == 503)
     });
     assert_eq!(http::send(port, "POST", "/a", &[], b"small")?.status, 200);
+    Ok(())
+}
+
+#[test]
+fn the_callbacks_of_an_app_that_restarts_beside_its_runtime_are_hidden() -> Result<()> {
+    let set = "{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: vary, value: cookie}]}}";
+    let rule =
+        format!("matches: [{{headers: [{{name: v, value: '1'}}]}}], filters: [{set}], {TO_SHOP}");
+    let Shop { port, gateway: _gateway, sidecar, app } =
+        Shop::open(&route("all", &[&rule]), |it| it)?;
+    let post = |path| http::send(port, "POST", path, &[("v", "1")], b"").unwrap();
+    assert!(post("/a").headers.iter().any(|(name, value)| name == "vary" && value == "v"));
+    let app_port = app.port;
+    drop(app);
+    wait::poll(Duration::from_secs(3), || None::<()>);
+    let _app = App::start_on(app_port, |it| match it.path.as_str() {
+        "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["new"])),
+        _ => Reply::status(200),
+    })?;
+    assert_eq!([post("/on/new").status, post("/a").status], [404, 200], "{}", sidecar.log());
     Ok(())
 }

@@ -57,8 +57,10 @@ impl Composition {
             .iter()
             .map(|(name, it)| (name, percent_decode_str(it).decode_utf8_lossy()))
             .collect();
-        let query: BTreeMap<_, _> =
-            Query(forward.head.uri.query().unwrap_or_default()).pairs().collect();
+        let mut query = BTreeMap::<_, String>::new();
+        for (name, value) in Query(forward.head.uri.query().unwrap_or_default()).pairs() {
+            query.entry(name).and_modify(|it| it.push(',')).or_default().push_str(&value);
+        }
         let headers: BTreeMap<_, _> = forward
             .head
             .headers

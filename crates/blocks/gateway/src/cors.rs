@@ -89,7 +89,6 @@ impl Cors {
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
         ];
         remove_where(response, |name| own.contains(name));
-        response.append(header::VARY, HeaderValue::from_static("origin"));
         let Some(origin) = origin.filter(|it| self.allows(it)) else { return };
         let exposed = match self.exposed == "*" && self.allows_credentials {
             true => {

@@ -263,15 +263,19 @@ impl<'a> Exchange<'a> {
 
     /// The headers of every response, also of a refusal.
     fn complete(&mut self, headers: &mut HeaderMap, origin: Option<HeaderValue>) {
+        if let Some(Entry { rule, .. }) = self.entry {
+            if let Some(cors) = &rule.cors {
+                cors.apply(origin, headers);
+                self.varies.push(header::ORIGIN);
+            }
+            rule.response.apply(headers);
+        }
+        // After the rule's changes, which must not remove these.
         for name in self.varies.drain(..) {
             headers.append(header::VARY, name.into());
         }
         if let Some((name, value)) = self.session.take().and_then(Visit::issued) {
             headers.append(name, value);
-        }
-        if let Some(Entry { rule, .. }) = self.entry {
-            rule.cors.iter().for_each(|it| it.apply(origin.clone(), headers));
-            rule.response.apply(headers);
         }
     }
 }

@@ -67,6 +67,8 @@ struct App {
     listens: bool,
     /// The wait for its port to open.
     waiting: Option<BoxFuture<'static, ()>>,
+    /// From then on, the wait for its port to close behind a gateway. The next process may have callbacks that must be hidden.
+    closing: Option<BoxFuture<'static, ()>>,
     /// Notified by a delivery that has given up waiting for it.
     is_away: Arc<Notify>,
     /// From then on, the wait for its port to open again.
@@ -144,6 +146,7 @@ impl Reconciler {
                 Ok(()) = standby.changed() => {}
                 () = finished(&mut self.retry_timer) => {}
                 () = finished(&mut self.app.waiting) => self.app.listens = true,
+                () = finished(&mut self.app.closing) => (self.app.listens, self.app.was_healthy) = (false, false),
                 () = finished(&mut self.app.returning) => {}
                 () = finished(&mut self.app.unhealthy) => self.end_external(),
                 () = self.app.is_away.notified() => self.await_return(),
@@ -234,6 +237,9 @@ impl Reconciler {
             });
             return;
         }
+        self.app.closing.get_or_insert_with(|| {
+            Box::pin(until_closed(Arc::clone(&self.shared), Arc::clone(channel)))
+        });
         self.app.was_healthy = healthy;
         if !recovered {
             return;
@@ -450,7 +456,8 @@ impl Reconciler {
             let refusal = self.refusals.get(&key).map_or(waiting, |(_, reason)| reason);
             one.listed((!self.serving.contains_key(&key)).then_some(refusal))
         });
-        let is_complete = self.app.programmatic.is_some();
+        let is_current = self.app.listens && self.app.asking.is_none();
+        let is_complete = self.app.programmatic.is_some() && is_current;
         self.shared.is_complete.fetch_and(is_complete, Ordering::AcqRel);
         self.shared.listed.store(Arc::new(listed.collect()));
         self.shared.is_complete.store(is_complete, Ordering::Release);
@@ -501,6 +508,14 @@ impl App {
             Some(wanted) => self.programmatic = Some(wanted.into_iter().map(Arc::new).collect()),
             None => drop(self.programmatic.get_or_insert_default()),
         }
+    }
+}
+
+/// Waits until nothing listens at the port of an app that is behind a gateway.
+async fn until_closed(shared: Arc<Shared>, channel: Arc<AppChannel>) {
+    drop(shared.is_exposed.subscribe().wait_for(|it| *it).await.map(drop));
+    while !channel.refuses_connections().await {
+        shared.target.world.sleep(Duration::from_secs(1)).await;
     }
 }
 

@@ -85,6 +85,8 @@ pub(crate) struct Shared {
     pub(crate) streams: Arc<StreamingSubscriptions>,
     /// Whether `listed` has what the running app has said of its subscriptions.
     pub(crate) is_complete: AtomicBool,
+    /// Whether a request has come through a gateway.
+    pub(crate) is_exposed: watch::Sender<bool>,
     started: AtomicBool,
 }
 
@@ -141,6 +143,7 @@ impl Subscriptions {
                 discovery_failure: ArcSwapOption::empty(),
                 streams: Arc::default(),
                 is_complete: AtomicBool::new(false),
+                is_exposed: watch::Sender::new(false),
                 started: AtomicBool::new(false),
             }),
         }
@@ -192,6 +195,9 @@ impl Subscriptions {
 
     /// Whether events are delivered at `path`; `None` until the app has been asked for its subscriptions.
     pub(crate) fn has_route(&self, path: &outrigger_server::FoldedPath) -> Option<bool> {
+        if !*self.shared.is_exposed.borrow() {
+            self.shared.is_exposed.send_replace(true);
+        }
         let listed =
             self.shared.is_complete.load(Ordering::Acquire).then(|| self.shared.listed.load())?;
         let mut rules = listed.iter().flat_map(|it| &it.rules).flat_map(|it| &it.rules);
