@@ -314,7 +314,7 @@ fn a_reload_keeps_the_store_resets_actors_and_costs_a_reminder_no_retries() -> R
     );
     assert_eq!(add(&shop, "7", 0)?, 1);
 
-    reload("a.yaml", "", "actors have no state until");
+    reload("a.yaml", "# gone", "actors have no state until");
     shop.post(
         "/v1.0/actors/Cart/8/reminders/fail",
         &json!({"failurePolicy": {"constant": {"interval": "1ms", "maxRetries": 2}}}),

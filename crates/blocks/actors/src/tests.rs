@@ -68,7 +68,7 @@ impl App for Shop {
                         .await;
                 }
                 "deactivate" if id == "fatal" => return Err(Cause::Unanswered.because("reset")),
-                "deactivate" if id == "stuck" => self.pass(9_999).await,
+                "deactivate" if id == "stuck" => self.pass(70).await,
                 "nest" => {
                     self.pass(3).await;
                     return self.actors.call(("Cart", "other"), call("0")).await;
@@ -384,7 +384,7 @@ async fn a_reset_ends_the_timers_that_have_no_name_of_their_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deactivation_that_hangs_holds_up_a_call_for_a_minute() {
+async fn a_slow_deactivation_is_waited_for_and_not_repeated() {
     let (shop, stuck) = (Shop::started(TypeSettings::default()), ("Cart", "stuck"));
     shop.actors.call(stuck, call("0")).await.unwrap();
     shop.actors.note_refused_write(stuck);
@@ -392,6 +392,7 @@ async fn a_deactivation_that_hangs_holds_up_a_call_for_a_minute() {
     let result = shop.actors.call(stuck, call("0")).await;
     assert_eq!(
         (result.is_ok(), shop.actors.shared.world().mono().since(start).as_secs()),
-        (true, 60)
+        (true, 70)
     );
+    assert_eq!(shop.seen(), "0 deactivate 0");
 }

@@ -21,10 +21,8 @@ use tokio::sync::OwnedMutexGuard;
 
 /// The most calls that wait for one actor.
 const WAITING_MAX: u32 = 1_024;
-/// How long a turn goes on after its caller has left.
+/// How long a turn goes on after its caller has left, and how long a deactivation may take.
 pub(crate) const ABANDONED_FOR: Duration = Duration::from_secs(600);
-/// How long the app may take to deactivate an actor.
-const DEACTIVATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// A method that no actor has. A call of it activates the actor.
 pub(crate) const NO_METHOD: &str = "outrigger-activate";
 
@@ -313,7 +311,7 @@ impl Turn {
         // An error of the app still shows that it has handled the request.
         let ask = async |request| match within(
             world,
-            Deadline::after(world, DEACTIVATION_TIMEOUT),
+            Deadline::after(world, ABANDONED_FOR),
             self.ask(request),
         )
         .await
@@ -321,7 +319,11 @@ impl Turn {
             Ok(Err(error)) if error.cause() != Cause::Failed => Err(error),
             Ok(_) => Ok(()),
             Err(elapsed) => {
-                tracing::warn!(r#type, id, "the app has not deactivated an actor within a minute");
+                tracing::warn!(
+                    r#type,
+                    id,
+                    "the app has not deactivated an actor within ten minutes"
+                );
                 Err(Cause::Unanswered.because(elapsed.to_string()))
             }
         };

@@ -30,9 +30,19 @@ impl Written {
         }
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
         let (schedule, repeats) = schedule(self.period.trim())?;
-        // An interval that is negative or zero means "never" to some SDKs.
-        let ends = given(self.ends).filter(|text| !is_zero_or_negative(text));
-        let times = timed(now, WrittenTimes { due: given(self.due), ends });
+        // Zero and minus one millisecond mean "never" to some SDKs.
+        let is_never = |text: &String| {
+            duration(text.trim_start_matches('-'))
+                .is_ok_and(|it| it.is_zero() || text.starts_with('-') && it.as_millis() == 1)
+        };
+        let ends = given(self.ends).filter(|text| !is_never(text));
+        if ends.as_deref().is_some_and(is_zero_or_negative) {
+            return Err("the ttl is negative".to_owned());
+        }
+        let due = given(self.due).map(|it| {
+            if it.starts_with('-') && is_zero_or_negative(&it) { "0s".to_owned() } else { it }
+        });
+        let times = timed(now, WrittenTimes { due, ends });
         let times = times
             .map_err(|fault| fault.message().split(". ").next().unwrap_or_default().to_owned())?;
         let is_cron = schedule.as_ref().is_some_and(|it| !it.starts_with("@every"));
@@ -139,12 +149,14 @@ fn times_as_the_sdks_write_them() {
         ("0.5s", "p1dt2h", "10s", (1_500, "@every 26h0m0s", 0, 11_499)),
         ("PT1S", "R5/PT90.5S", "", (2_000, "@every 1m30.5s", 5, 0)),
         ("1s", "-1ms", "", (2_000, "", 0, 0)),
+        ("-1h59m58s0ms0\u{3bc}s", "", "-1ms", (1_000, "", 0, 0)),
         ("", "R3/PT0S", "", (1_000, "@every 1ms", 3, 0)),
         ("", "250ms", "", (1_000, "@every 250ms", 0, 0)),
         ("", "TZ=UTC 0 * * * * *", "", (60_000, "TZ=UTC 0 * * * * *", 0, 0)),
     ] {
         assert_eq!(planned(due, period, ends), Ok((next, schedule.to_owned(), repeats, end)));
     }
+    assert!(planned("", "1s", "-5s").is_err());
     for (due, period, why) in [
         ("soon", "", "\"soon\" is not a time"),
         ("", "R0/PT1S", "repetitions"),
