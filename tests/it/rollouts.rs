@@ -179,23 +179,27 @@ fn a_rollback_empties_the_caches_of_callers() -> Result<()> {
 }
 
 #[test]
-fn retries_are_not_counted_and_a_trace_fails_once() -> Result<()> {
-    let (caller, _old) = begin(&["0%:manual"])?;
+fn retries_and_previews_are_not_counted_and_a_trace_fails_once() -> Result<()> {
+    let (caller, _old) = begin(&["99.9%:manual"])?;
     let _new = deploy(&caller, "v2", (500, 200))?;
-    eventually("the first step", || (status(&caller)["phase"] == "stepping").then_some(()));
     let counted = || status(&caller)["outcomes"][0]["count"].as_u64().unwrap();
-    let preview = |more| call(&caller, &[("outrigger-version", "v2"), more]);
-    eventually("a counted preview", || {
-        (preview(("a", "b")) == "v2" && counted() > 0).then_some(())
+    let before = eventually("a counted call", || {
+        Some(counted()).filter(|it| *it > 0).or_else(|| {
+            let is_stepping = status(&caller)["phase"] == "stepping";
+            is_stepping.then(|| call(&caller, &[])).and(None)
+        })
     });
-    let before = counted();
     for _ in 0..100 {
-        preview(("outrigger-attempt", "2"));
-        preview(("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00"));
+        call(&caller, &[("outrigger-attempt", "2")]);
+        call(&caller, &[("outrigger-version", "v2")]);
+        call(
+            &caller,
+            &[("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00")],
+        );
     }
-    (0..50).for_each(|_| drop(preview(("a", "b"))));
+    (0..55).for_each(|_| drop(call(&caller, &[])));
     let after = eventually("the report", || Some(counted()).filter(|it| *it > before + 50));
-    assert!(after < before + 100, "{before} {after}");
+    assert!(after < before + 150, "{before} {after}");
     Ok(())
 }
 

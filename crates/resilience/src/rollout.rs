@@ -60,7 +60,7 @@ pub struct Split {
     pub share: f64,
     /// Differs between rollouts, so that the same users are not always the first.
     pub seed: u64,
-    /// The versions that have lost a rollout.
+    /// The versions that have lost a rollout, in the order in which they are fallen back on.
     pub losers: Vec<String>,
 }
 
@@ -76,7 +76,9 @@ impl Split {
     #[must_use]
     pub fn rank(&self, version: &str, is_for_new: bool) -> u8 {
         match &self.new {
-            _ if self.losers.iter().any(|it| it == version) => 2,
+            _ if let Some(at) = self.losers.iter().position(|it| it == version) => {
+                u8::try_from(2 + at).unwrap_or(u8::MAX)
+            }
             Some(new) => u8::from((new == version) != is_for_new),
             None => 0,
         }

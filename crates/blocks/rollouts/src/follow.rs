@@ -160,7 +160,8 @@ impl Follower {
         {
             let ready_ms =
                 if is_ready { self.rollouts.0.now().0 } else { last.map_or(0, |it| it.ready_ms) };
-            let report = Report { round, version: self.version(), ready_ms, counts };
+            let started_ms = last.map_or_else(|| self.rollouts.0.now().0, |it| it.started_ms);
+            let report = Report { round, version: self.version(), ready_ms, counts, started_ms };
             self.rollouts.report(&self.app, turn.instance, &report).await?;
             turn.reported = Some((now, report));
         }

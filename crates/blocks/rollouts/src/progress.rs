@@ -29,6 +29,8 @@ pub(crate) struct Seen {
     pub(crate) new: Side,
     pub(crate) old: Side,
     old_versions: Vec<String>,
+    /// When the new version last came back after a time in which none of its runtimes ran.
+    back_ms: u64,
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +88,7 @@ impl Rollout {
     }
 
     pub(crate) fn seen<'a>(&self, reports: impl IntoIterator<Item = &'a Report>) -> Seen {
-        let mut seen = Seen::default();
+        let (mut seen, mut stays) = (Seen::default(), Vec::new());
         for report in reports
             .into_iter()
             .filter(|it| it.round == self.round && !self.losers.contains(&it.version))
@@ -96,6 +98,17 @@ impl Rollout {
             side.ready = side.ready.max(Wall(report.ready_ms));
             seen.old_versions
                 .extend((report.version != self.version).then(|| report.version.clone()));
+            stays.extend(
+                (report.version == self.version).then_some((report.started_ms, report.ready_ms)),
+            );
+        }
+        stays.sort_unstable();
+        let mut until = self.since_ms;
+        for (started, ready) in stays {
+            if Wall(started).since(Wall(until)) > 2 * READY_FOR {
+                seen.back_ms = started;
+            }
+            until = until.max(ready);
         }
         seen
     }
@@ -127,13 +140,21 @@ impl Rollout {
         let mut next =
             Self { cause: Some(cause), ..self.in_phase(Phase::RolledBack, &Seen::default(), now) };
         next.losers.retain(|it| !self.old.contains(it));
-        next.with_losers(vec![self.version.clone()])
+        // A version that has failed comes after those that were only replaced.
+        next.losers.retain(|it| *it != self.version);
+        next.losers.push(self.version.clone());
+        next.losers.drain(..next.losers.len().saturating_sub(LOSERS_MAX));
+        next
     }
 
-    fn with_losers(mut self, new: Vec<String>) -> Self {
-        self.losers.retain(|it| !new.contains(it));
-        self.losers.splice(0..0, new);
-        self.losers.truncate(LOSERS_MAX);
+    fn with_old_replaced(mut self) -> Self {
+        self.losers.retain(|it| !self.old.contains(it));
+        self.losers.drain(
+            ..(self.losers.len() + self.old.len())
+                .saturating_sub(LOSERS_MAX)
+                .min(self.losers.len()),
+        );
+        self.losers.splice(0..0, self.old.clone());
         self
     }
 
@@ -147,11 +168,7 @@ impl Rollout {
             Phase::Stepping if self.bake_ms > 0 => {
                 Self { baking_since_ms: now.0, ..self.in_phase(Phase::Baking, seen, now) }
             }
-            _ => {
-                let done = self.in_phase(Phase::Done, seen, now);
-                let old = done.old.clone();
-                done.with_losers(old)
-            }
+            _ => self.in_phase(Phase::Done, seen, now).with_old_replaced(),
         }
     }
 
@@ -264,12 +281,14 @@ impl Rollout {
     }
 
     /// What the round lacks to end.
-    fn awaits(&self, Seen { new, old, .. }: &Seen, now: Wall) -> Option<String> {
+    fn awaits(&self, Seen { new, old, back_ms, .. }: &Seen, now: Wall) -> Option<String> {
         let end = match self.phase() {
-            Phase::Stepping => {
-                self.steps.get(self.step as usize)?.duration_ms.map(|it| self.since_ms + it)
-            }
-            Phase::Baking => Some(self.baking_since_ms + self.bake_ms),
+            Phase::Stepping => self
+                .steps
+                .get(self.step as usize)?
+                .duration_ms
+                .map(|it| self.since_ms.max(*back_ms) + it),
+            Phase::Baking => Some(self.baking_since_ms.max(*back_ms) + self.bake_ms),
             _ => Some(0),
         };
         let mut of_old = self.baseline.clone();

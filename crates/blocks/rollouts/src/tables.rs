@@ -109,6 +109,9 @@ pub(crate) struct Report {
     pub(crate) ready_ms: u64,
     #[prost(message, required, tag = "4")]
     pub(crate) counts: Counts,
+    /// When its runtime first reported.
+    #[prost(uint64, tag = "5")]
+    pub(crate) started_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -33,7 +33,7 @@ fn reports(round: u64, ready_ms: u64) -> [Report; 2] {
         round,
         version: version.to_owned(),
         ready_ms,
-        counts: Counts::default(),
+        ..Report::default()
     })
 }
 
@@ -260,4 +260,30 @@ fn a_topic_of_one_version_neither_hides_failures_nor_counts_as_slow() {
     assert!(is_worse(&[(1, 0, 10), (2, 100, 10)], plain));
     assert!(is_worse(&[(1, 60, 10)], &[(1, 0, 10), (2, 150, 10)]));
     assert_eq!(counts(&[(2, 0, 10)]).count_beside(&counts(plain)), 0);
+}
+
+#[test]
+fn baking_begins_again_after_a_reboot_of_all() {
+    let baking = Rollout { phase: Phase::Baking.into(), ..plan(&[(0.0, 1)]) };
+    let next = |first_until| {
+        let ([_, mut first], [_, mut second]) = (reports(0, first_until), reports(0, 11 * MINUTE));
+        (first.counts.calls.count, second.started_ms) = (200, 10 * MINUTE);
+        baking.next(&baking.seen([&second, &first]), Wall(11 * MINUTE), None, false)
+    };
+    assert_eq!(next(MINUTE), Next::Wait("540 s more".to_owned()));
+    assert!(matches!(next(10 * MINUTE), Next::Become(_)));
+}
+
+#[test]
+fn a_replaced_version_comes_before_one_that_has_failed() {
+    let after = |before: &Rollout, version: &str, old: &str| Rollout {
+        phase: Phase::Baking.into(),
+        version: version.to_owned(),
+        old: vec![old.to_owned()],
+        ..before.clone()
+    };
+    let failed = after(&Rollout::default(), "2", "1").rolled_back(String::new(), Wall(0));
+    let won = after(&failed, "3", "1").promoted(&Default::default(), Wall(0));
+    let last = after(&won, "4", "3").rolled_back(String::new(), Wall(0));
+    assert_eq!(["3", "1", "2", "4"].map(|it| last.rank(it)), [0, 2, 3, 4]);
 }

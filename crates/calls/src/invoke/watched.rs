@@ -43,13 +43,13 @@ pub(crate) fn trace_hash(headers: &HeaderMap) -> Option<u64> {
 }
 
 impl Watched {
-    /// `None` for a retry: those go to the old version, which would seem the worse for it.
+    /// `None` for a retry and a preview. They reach one version only, so the two would be compared on different calls.
     pub(crate) fn begin(
         watch: &Arc<dyn CallWatch>,
         headers: &HeaderMap,
         world: &Arc<dyn World>,
     ) -> Option<Box<Self>> {
-        if headers.contains_key(header::ATTEMPT) {
+        if headers.contains_key(header::ATTEMPT) || headers.contains_key(crate::marks::VERSION) {
             return None;
         }
         Some(Box::new(Self {

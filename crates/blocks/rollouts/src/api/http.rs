@@ -329,7 +329,15 @@ async fn abort(
                 ),
             ))
         }
-        (it, _) => Ok(it.rolled_back("an operator aborted it".to_owned(), now)),
+        (it, _) => {
+            let is_alone = versions(x, &app, true).into_iter().eq([it.version.clone()]);
+            let more = if is_alone {
+                ", but no other version is ready: start one before you stop it"
+            } else {
+                ""
+            };
+            Ok(it.rolled_back(format!("an operator aborted it{more}"), now))
+        }
     })
     .await
 }
