@@ -644,3 +644,35 @@ fn the_callbacks_of_an_app_that_restarts_beside_its_runtime_are_hidden() -> Resu
     assert_eq!([post("/on/new").status, post("/a").status], [404, 200], "{}", sidecar.log());
     Ok(())
 }
+
+#[test]
+fn a_cache_tells_schemes_and_the_headers_that_choose_a_rule_apart() -> Result<()> {
+    let rule = |it| format!("matches: [{{headers: [{{name: v, value: '{it}'}}]}}], {TO_SHOP}");
+    let routes = route("all", &[&rule(1), &rule(2)]) + CACHE;
+    let shop = Shop::open(&routes, |it| it.flag("--trusted-proxies", "127.0.0.1"))?;
+    for (version, scheme) in [("1", "http"), ("2", "http"), ("2", "https"), ("1", "http")] {
+        let seen = shop.get("/b", &[("v", version), ("x-forwarded-proto", scheme)]).json();
+        assert_eq!(
+            [&seen["headers"]["v"], &seen["headers"]["x-forwarded-proto"]],
+            [version, scheme]
+        );
+    }
+    assert_eq!(shop.app.bodies("/b").len(), 3);
+    Ok(())
+}
+
+#[test]
+fn a_route_stays_guarded_while_its_file_is_rewritten_and_a_refused_upload_gets_its_answer()
+-> Result<()> {
+    let admin = guarded("admin", "{apiKey: {}}");
+    let shop = Shop::open(&route("all", &[TO_SHOP]), |it| it.resource("admin.yaml", &admin))?;
+    shop.gateway.home.write("resources/admin.yaml", "")?;
+    let mut connection = Connection::open(shop.port)?;
+    connection.raw(b"POST /admin HTTP/1.1\r\nhost: a\r\ncontent-length: 5000\r\n\r\n")?;
+    for _ in 0..5 {
+        wait::poll(Duration::from_millis(200), || None::<()>);
+        connection.raw(&[0; 1_000])?;
+    }
+    assert_eq!([connection.response(false)?.status, shop.get("/admin", &[]).status], [401; 2]);
+    Ok(())
+}

@@ -163,11 +163,10 @@ impl CacheState {
         let (mut scope, headers) = (target.scope(), &request.head.headers);
         scope.push('\n');
         scope.push_str(&self.writes(target, request).load(Ordering::Acquire).to_string());
-        for name in self.settings.key_headers.iter().chain(&[
-            marks::GATEWAY,
-            marks::VERSION,
-            marks::VARIANT,
-        ]) {
+        let origin = ["x-forwarded-proto", "x-forwarded-host"].map(HeaderName::from_static);
+        let origin = origin.iter().filter(|_| headers.contains_key(marks::GATEWAY));
+        let marks = [marks::GATEWAY, marks::VERSION, marks::VARIANT];
+        for name in self.settings.key_headers.iter().chain(&marks).chain(origin) {
             for value in headers.get_all(name) {
                 // Values have no line breaks, so the key is unambiguous.
                 scope.push('\n');

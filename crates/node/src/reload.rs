@@ -23,6 +23,9 @@ use tokio::sync::Notify;
 /// Debounce time after a file event.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
+/// For how long a file that has been emptied keeps its resources. `command > file` empties it long before it writes.
+const EMPTIED_FOR: Duration = Duration::from_secs(10);
+
 /// Interval between checks for a missing pluggable component.
 const COMPONENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -59,6 +62,10 @@ pub(super) fn start(node: &Arc<Node>) {
                 () = world.sleep(interval), if follow => {}
                 () = component_appeared(&watched, &known, &*world) => {}
             }
+            let until = world.mono().plus(EMPTIED_FOR);
+            while has_emptied_file(&known) && world.mono() < until {
+                world.sleep(5 * DEBOUNCE).await;
+            }
             let Some(node) = watched.upgrade() else { return };
             let before = folders(&known);
             if follow {
@@ -72,6 +79,12 @@ pub(super) fn start(node: &Arc<Node>) {
         }
     };
     drop(node.world.spawn("resource reload", Box::pin(task)));
+}
+
+fn has_emptied_file(known: &[Applied]) -> bool {
+    let resources = known.iter().flat_map(|it| &it.loaded.resources);
+    let files: BTreeSet<_> = resources.map(|it| &it.origin.file).collect();
+    files.into_iter().any(|file| file.metadata().is_ok_and(|it| it.len() == 0))
 }
 
 fn snapshot(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {

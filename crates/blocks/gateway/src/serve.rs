@@ -12,11 +12,13 @@ use crate::{
     rule::{Backend, Rule},
     session::Visit,
     table::Site,
+    upload,
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, header, request::Parts, uri::Authority,
 };
 use outrigger_calls::{Body, CanonicalPath, marks, strip_hop_by_hop};
+use outrigger_resilience::sticky_key;
 use outrigger_server::{
     Client, FoldedPath, Host, Upgrading,
     http::Reply,
@@ -117,7 +119,7 @@ pub(crate) async fn answer(
     (port, client): (SocketAddr, &Client),
     request: Request<Body>,
 ) -> Reply {
-    let (started, (mut head, body)) = (Started::now(&*host.world), request.into_parts());
+    let (started, (mut head, mut body)) = (Started::now(&*host.world), request.into_parts());
     let sampling = Sampling { overrules_callers: true, ..host.settings.sampling_rate.get() };
     let kind = head.headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     let is_grpc =
@@ -125,13 +127,16 @@ pub(crate) async fn answer(
     let trace = Trace::from_headers(&*host.world, &head.headers, sampling);
     let mut x = Exchange { host, trace, is_grpc, entry: None, varies: Vec::new(), session: None };
     let origin = head.headers.get(header::ORIGIN).cloned();
-    let (mut reply, code) = match x.route(gateway, (port, client), &mut head, body).await {
+    let (mut reply, code) = match x.route(gateway, (port, client), &mut head, &mut body).await {
         Ok(reply) => (reply, None),
         Err(refusal) => {
             let code = refusal.entry.code;
             (refusal.into_reply(&x.trace, is_grpc), Some(code))
         }
     };
+    if !is_grpc && !head.headers.contains_key(header::EXPECT) {
+        upload::discard(host, body);
+    }
     x.complete(reply.headers_mut(), origin);
     let route = x.entry.map(|it| &it.rule.name);
     metrics::served(host, (&x.trace, started), (&head, client), (route, reply.status(), code));
@@ -144,7 +149,7 @@ impl<'a> Exchange<'a> {
         gateway: &'a Gateway,
         (port, client): (SocketAddr, &Client),
         head: &mut Parts,
-        body: Body,
+        body: &mut Body,
     ) -> Result<Reply, Refusal> {
         if head.method == Method::CONNECT || !head.uri.path().starts_with('/') {
             return Err(malformed("the request must have a path"));
@@ -203,17 +208,31 @@ impl<'a> Exchange<'a> {
         let backend = self.backend(&entry.rule, &mut head.headers, sender);
         let backend =
             backend.ok_or_else(|| Refusal::new(&codes::NO_BACKEND, "the route has no backend"))?;
+        let variant = self.variant(backend, &head.headers);
         entry.rule.request.apply(&mut head.headers);
         backend.request.apply(&mut head.headers);
         head.headers.insert(marks::GATEWAY, named);
-        head.headers.extend(backend.variant.map(|it| (marks::VARIANT, it.into())));
-        let body = self.check(entry, (head, &path), body).await?;
+        head.headers.extend(variant.map(|it| (marks::VARIANT, it.into())));
+        let body = self.check(entry, (head, &path), std::mem::take(body)).await?;
         let forward = Forward { x: self, rule: &entry.rule, backend: &backend.name, head, path };
         let mut reply = forward.answer(backend, body, upgrading, identity.as_deref()).await?;
         self.session.iter_mut().for_each(|it| it.note_instance(&reply));
         remove_where(reply.headers_mut(), is_internal);
         backend.response.apply(reply.headers_mut());
         Ok(reply)
+    }
+
+    /// What tells its response from others for the same URL: the rule's changes of headers, and the headers that chose the rule.
+    fn variant(&self, backend: &Backend, headers: &HeaderMap) -> Option<u64> {
+        let chosen_by: Vec<_> = self
+            .varies
+            .iter()
+            .flat_map(|name| headers.get_all(name).iter().map(move |it| (name, it)))
+            .collect();
+        if chosen_by.is_empty() {
+            return backend.variant;
+        }
+        Some(sticky_key(format!("{:?} {chosen_by:?}", backend.variant).as_bytes()))
     }
 
     /// The answer, if this is a preflight of a request that a rule with CORS would get.

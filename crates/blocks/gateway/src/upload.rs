@@ -5,6 +5,7 @@ use crate::{api::codes, refusal::Refusal};
 use bytes::Bytes;
 use http::StatusCode;
 use http_body::{Body as _, Frame, SizeHint};
+use http_body_util::BodyExt;
 use outrigger_calls::{Body, BoxError, LazyTimer, REPLAY_BYTES_MAX, body};
 use outrigger_kernel::{Mono, World};
 use outrigger_server::{Host, http::read_body};
@@ -88,6 +89,14 @@ pub(crate) async fn read(host: &Host, body: Body) -> Result<Bytes, Refusal> {
             _ => too_many(),
         }
     })
+}
+
+/// Reads and drops a body that nobody has wanted. A client that sends all of it before it reads would lose its response otherwise.
+pub(crate) fn discard(host: &Host, body: Body) {
+    if let Some(Ok((mut body, _))) = (!body.is_end_stream()).then(|| guard(host, body, None)) {
+        let reading = async move { while let Some(Ok(_)) = body.frame().await {} };
+        drop(host.world.spawn("unwanted body", Box::pin(reading)));
+    }
 }
 
 /// The body for `backend`.
