@@ -328,3 +328,24 @@ fn a_reload_keeps_the_store_resets_actors_and_costs_a_reminder_no_retries() -> R
     assert!(app.seen().iter().any(|it| it.method == "DELETE" && it.path == "/actors/Cart/7"));
     Ok(())
 }
+
+#[test]
+fn an_instance_hosts_nothing_until_it_has_a_store_and_warns_if_that_is_another() -> Result<()> {
+    let (data, component) = (Folder::new("actors")?, outrigger_tests::components::component);
+    let (mut first, _app) = host(Start::sidecar("shop"), data.path())?;
+    add(&first, "7", 0)?;
+    let bare =
+        Start::sidecar("shop").resource("a.yaml", &component("bus", "pubsub.in-memory", "v1", &[]));
+    let (second, app) = host(bare, data.path())?;
+    (0..20).try_for_each(|id| add(&second, &id.to_string(), 0).map(drop))?;
+    assert!(app.seen().iter().all(|it| !it.path.starts_with("/actors/")));
+    second
+        .home
+        .write("resources/b.yaml", &component("statestore", "state.in-memory", "v1", &[]))?;
+    first.stop()?;
+    add(&second, "7", 0)?;
+    eventually("the warning", || {
+        second.log().contains("has used another state store").then_some(())
+    });
+    Ok(())
+}

@@ -9,6 +9,7 @@
 //! | `0x1204` | instance, type, id | nothing: that instance of an app may have the actor in memory |
 //! | `0x1205` | instance | [`Seen`] |
 //! | `0x1206` | app, type | nothing: the app has hosted the type |
+//! | `0x1207` | app | [`StoreName`] |
 
 use outrigger_jobs::{Job, LastCall};
 use outrigger_keyspace::Table;
@@ -27,6 +28,7 @@ pub(crate) const CLAIMS: Table<(String, u32, String), Claim> = Table::new(0x1203
 pub(crate) const ACTIVATIONS: Table<(String, String, String), Nothing> = Table::new(0x1204);
 pub(crate) const INSTANCES: Table<(String,), Seen> = Table::new(0x1205);
 pub(crate) const TYPES: Table<(String, String), Nothing> = Table::new(0x1206);
+pub(crate) const STORES: Table<(String,), StoreName> = Table::new(0x1207);
 
 pub(crate) fn slot_of(id: &str) -> u32 {
     crc32fast::hash(id.as_bytes()) % SLOTS
@@ -55,4 +57,11 @@ pub(crate) struct Claim {
 pub(crate) struct Seen {
     #[prost(uint64, tag = "1")]
     pub(crate) at_ms: u64,
+}
+
+/// The state store of the instance of an app that last began to host actors.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct StoreName {
+    #[prost(string, tag = "1")]
+    pub(crate) text: String,
 }

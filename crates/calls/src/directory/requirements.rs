@@ -1,8 +1,8 @@
 //! Which instances may take a call: by the capabilities that it needs, its session, and the rollout of the app.
 
-use crate::{AppChannel, Instances, invoke::trace_hash, marks};
+use crate::{AppChannel, Instances, marks};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use outrigger_resilience::{rollout::Split, sticky_key};
+use outrigger_resilience::{header, rollout::Split, sticky_key};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// The header in which a call lists the capabilities it requires of its callee, separated by commas.
@@ -47,7 +47,8 @@ impl Requirements {
             parts.next().and_then(|it| u64::from_str_radix(std::str::from_utf8(it).ok()?, 16).ok());
         let mut required = Self { session, instance, ..Self::of(headers) };
         if let Some(split) = &instances.split {
-            let hash = required.session.or(key).or_else(|| trace_hash(headers));
+            let trace_id = || Some(sticky_key(headers.get(header::TRACE)?.as_bytes().get(3..35)?));
+            let hash = required.session.or(key).or_else(trace_id);
             required.side =
                 Some((Arc::clone(split), !is_retry && split.is_for_new(hash.unwrap_or(0))));
             required.version = headers.get(marks::VERSION).cloned();

@@ -418,6 +418,7 @@ impl Builder<'_> {
         let facts = outrigger_actors::api::StoreFacts {
             is_for_actors: settings.switch("actorStateStore")? == Some(true),
             is_spread: sharded::is_sharded(component) || replicated::is_replicated(component),
+            type_name: component.type_name.clone(),
             settings: BuildHasherDefault::<DefaultHasher>::new().hash_one(settings.whole()),
         };
         self.built.insert(name.clone(), Arc::new(facts));

@@ -51,6 +51,20 @@ pub(super) fn parts_of(member: &str) -> [&str; 3] {
     [(); 3].map(|()| parts.next().unwrap_or_default())
 }
 
+/// Those of an app's types that can be hosted.
+fn valid(types: Types) -> Types {
+    let named = types.len();
+    let is_valid = |(name, _): &(String, _)| super::operation::check_type(name).is_ok();
+    let types: Types = types.into_iter().filter(is_valid).take(TYPES_MAX).collect();
+    if types.len() < named {
+        tracing::error!(
+            "{} actor types are not hosted: a name is not valid, or there are over {TYPES_MAX}",
+            named - types.len()
+        );
+    }
+    types
+}
+
 impl Service {
     pub(crate) fn new(host: &Arc<Host>, space: Space) -> Arc<Self> {
         let own =
@@ -89,7 +103,11 @@ impl Service {
         host.part().get()
     }
 
-    async fn warn_of_other_apps(&self, types: Vec<String>) {
+    /// Warns if actors find another state here than at their other hosts.
+    async fn warn_of_other_state(&self, types: Vec<String>) {
+        if let Some(host) = self.host.upgrade().filter(|_| !types.is_empty()) {
+            self.note_store(&host).await;
+        }
         let shared = &self.actors.shared;
         for r#type in types {
             let members = shared.slots(&r#type).status().await.unwrap_or_default().members;
@@ -164,35 +182,37 @@ impl Service {
     async fn host(
         &self,
         app: (Arc<dyn App>, &str),
-        mut types: Types,
+        types: Types,
         stop: &CancellationToken,
         gone: impl Future<Output = ()>,
     ) {
         let (world, stay, _only) =
             (self.actors.shared.world(), stop.child_token(), self.stay.lock().await);
-        let named = types.len();
-        types = types
-            .into_iter()
-            .filter(|(name, _)| super::operation::check_type(name).is_ok())
-            .take(TYPES_MAX)
-            .collect();
-        if types.len() < named {
+        let has_store = || self.host.upgrade().is_some_and(|host| self.has_store(&host));
+        let mut types = valid(types);
+        let lacks_store = !types.is_empty() && !has_store();
+        if lacks_store {
             tracing::error!(
-                "{} actor types are not hosted: a name is not valid, or there are over {TYPES_MAX}",
-                named - types.len()
+                "the app's actors are not hosted until it has a state store with actorStateStore, or one called statestore"
             );
+            types.clear();
         }
+        let store_added = async {
+            while !has_store() {
+                world.sleep(RETRY_DELAY).await;
+            }
+        };
         self.types.send_replace(Some(types.clone()));
-        self.host.upgrade().into_iter().for_each(|host| self.follow_store(&host));
         let health = locked(&self.health).clone();
         let warning = stay.run_until_cancelled(Box::pin(
-            self.warn_of_other_apps(types.keys().cloned().collect()),
+            self.warn_of_other_state(types.keys().cloned().collect()),
         ));
         let watching = async {
             tokio::select! {
                 biased;
                 () = stay.cancelled() => {}
                 () = gone => {}
+                () = store_added, if lacks_store => {}
                 () = until_health(&health, Health::Unhealthy) => {}
             }
             stay.cancel();

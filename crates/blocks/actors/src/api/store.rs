@@ -1,8 +1,12 @@
 //! The state store of actors: which one it is, and what follows when a reload changes it.
 
 use super::{operation::Actor, service::Service};
-use crate::{ActorError, Cause, Request, locked};
+use crate::{
+    ActorError, Cause, Request, locked,
+    tables::{STORES, StoreName},
+};
 use outrigger_kernel::Deadline;
+use outrigger_keyspace::{StoreFault, TransactError, Tx};
 use outrigger_server::{
     Component, Host,
     errors::{Fault, catalogue},
@@ -21,6 +25,8 @@ pub struct StoreFacts {
     pub is_for_actors: bool,
     /// Whether it has shards or sites. A move leaves the keys of actors behind, and an actor would be active at each site.
     pub is_spread: bool,
+    /// Its type, such as `state.redis`.
+    pub type_name: String,
     /// A hash of its type and settings.
     pub settings: u64,
 }
@@ -56,11 +62,36 @@ impl UsedStore {
 }
 
 impl Service {
+    /// Whether actors have a store, or have had one.
+    pub(super) fn has_store(&self, host: &Host) -> bool {
+        self.store.choose(host);
+        locked(&self.store.0).is_some()
+    }
+
+    /// Notes which store the app's actors use, and warns if the instance before this one has used another.
+    pub(super) async fn note_store(&self, host: &Host) -> Option<()> {
+        let (name, shared) = (self.store.choose(host), &self.actors.shared);
+        let store =
+            format!("{name} ({})", host.components.load().of::<StoreFacts>().get(&name)?.type_name);
+        let (key, own) = (&(shared.app.clone(),), &StoreName { text: store.clone() });
+        let swap = async |tx: Tx| {
+            let before = tx.get(&STORES, key).await?.map(|(it, _)| it);
+            if before.as_ref() != Some(own) {
+                tx.put(&STORES, key, own, None);
+            }
+            Ok::<_, TransactError<StoreFault>>(before.filter(|it| it != own))
+        };
+        let before = shared.space.transact(shared.deadline(), swap).await.ok()?.0?.text;
+        tracing::warn!(
+            store,
+            before,
+            "an earlier instance has used another state store for actors, whose state they do not find here"
+        );
+        Some(())
+    }
+
     /// Follows a reload of the components.
     pub(crate) fn follow_store(&self, host: &Host) {
-        if self.types.borrow().as_ref().is_some_and(|it| !it.is_empty()) {
-            self.store.choose(host);
-        }
         let Some((used, known)) = &mut *locked(&self.store.0) else { return };
         let Some(settings) = settings(host, used) else {
             return tracing::warn!(
