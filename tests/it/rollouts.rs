@@ -179,7 +179,7 @@ fn a_rollback_empties_the_caches_of_callers() -> Result<()> {
 }
 
 #[test]
-fn retries_and_previews_are_not_counted_and_a_trace_fails_once() -> Result<()> {
+fn retries_and_previews_are_not_counted() -> Result<()> {
     let (caller, _old) = begin(&["99.9%:manual"])?;
     let _new = deploy(&caller, "v2", (500, 200))?;
     let counted = || status(&caller)["outcomes"][0]["count"].as_u64().unwrap();
@@ -192,10 +192,6 @@ fn retries_and_previews_are_not_counted_and_a_trace_fails_once() -> Result<()> {
     for _ in 0..100 {
         call(&caller, &[("outrigger-attempt", "2")]);
         call(&caller, &[("outrigger-version", "v2")]);
-        call(
-            &caller,
-            &[("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00")],
-        );
     }
     (0..55).for_each(|_| drop(call(&caller, &[])));
     let after = eventually("the report", || Some(counted()).filter(|it| *it > before + 50));

@@ -216,7 +216,7 @@ fn summary(
         Phase::Checking => {
             format!("{version} of {app} has done worse, and has 50 % to be compared again")
         }
-        Phase::Done => format!("{version} of {app} has won: stop the old version"),
+        Phase::Done => format!("{version} of {app} has won: stop the other versions"),
         Phase::RolledBack => {
             format!("{version} of {app} was rolled back: {}", cause.as_deref().unwrap_or_default())
         }

@@ -6,7 +6,6 @@ use outrigger_kernel::{Mono, World};
 use outrigger_server::observation::{Observation, Observer, Outcome};
 use outrigger_work::Tracker;
 use std::{
-    collections::VecDeque,
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -14,10 +13,6 @@ use std::{
 
 /// The first outcomes of an instance of the new version are not timed, up to this number and for this long: it is warming up.
 const WARM_UP: (u64, Duration) = (100, Duration::from_secs(20));
-
-/// For how long further failures of a trace are not counted, and of how many traces. All its calls go to one version, so that a
-/// single loop over a broken path would decide.
-const ONE_FAILURE: (Duration, usize) = (Duration::from_secs(5), 64);
 
 pub(crate) struct Tally {
     world: Arc<dyn World>,
@@ -32,8 +27,6 @@ struct Tallied {
     counts: Counts,
     /// What has begun in this round and not ended: its topic if it is an event, and when it began.
     open: Tracker<(Option<u32>, Mono)>,
-    /// The traces whose failures were counted last, and when.
-    failed: VecDeque<(u64, Mono)>,
     /// How many there have been in all rounds, and when the first was.
     all: (u64, Option<Mono>),
 }
@@ -88,15 +81,7 @@ impl CallWatch for Tally {
         Box::new(self.state().open.add((None, self.world.mono())))
     }
 
-    fn end(&self, took: Duration, has_failed: bool, trace: Option<u64>) {
-        if let Some(trace) = trace.filter(|_| has_failed) {
-            let (now, failed) = (self.world.mono(), &mut self.state().failed);
-            if failed.iter().any(|(it, at)| *it == trace && now.since(*at) < ONE_FAILURE.0) {
-                return;
-            }
-            failed.truncate(ONE_FAILURE.1);
-            failed.push_front((trace, now));
-        }
+    fn end(&self, took: Duration, has_failed: bool) {
         self.record(None, took, has_failed);
     }
 }

@@ -41,7 +41,7 @@ pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
 pub use policy::{CallOptions, CallPolicy, RETRY};
 pub(crate) use response::{PolledFrame, observed};
 pub use watched::CallWatch;
-pub(crate) use watched::{Watched, trace_hash};
+pub(crate) use watched::Watched;
 
 use crate::{
     Alternates, Body, CallError, Instances, OutboundClient, Target, Timeouts,

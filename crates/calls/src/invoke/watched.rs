@@ -4,7 +4,7 @@ use super::{grpc::GRPC_STATUS, observed};
 use crate::{Body, CallError};
 use http::{HeaderMap, Response};
 use outrigger_kernel::{Mono, World};
-use outrigger_resilience::{header, sticky_key};
+use outrigger_resilience::header;
 use std::{sync::Arc, time::Duration};
 
 /// A call whose caller gives up after this time, without a response, has failed.
@@ -15,8 +15,8 @@ pub trait CallWatch: Send + Sync {
     /// A call begins. The result is dropped when its response is complete, or has begun as a stream.
     fn begin(&self) -> Box<dyn Send + Sync>;
 
-    /// A call has ended. Its response `took` so long to begin. `trace` is the hash of its trace id.
-    fn end(&self, took: Duration, has_failed: bool, trace: Option<u64>);
+    /// A call has ended. Its response `took` so long to begin.
+    fn end(&self, took: Duration, has_failed: bool);
 }
 
 /// One call. It is reported when this is dropped, so also if its caller has given up.
@@ -24,7 +24,6 @@ pub(crate) struct Watched {
     watch: Option<Arc<dyn CallWatch>>,
     open: Option<Box<dyn Send + Sync>>,
     world: Arc<dyn World>,
-    trace: Option<u64>,
     began: Mono,
     took: Option<Duration>,
     has_failed: bool,
@@ -35,11 +34,6 @@ fn is_failure(headers: &HeaderMap) -> bool {
     headers
         .get(GRPC_STATUS)
         .is_some_and(|code| ["2", "4", "12", "13", "14", "15"].iter().any(|it| code == it))
-}
-
-/// The hash of the trace id of a request.
-pub(crate) fn trace_hash(headers: &HeaderMap) -> Option<u64> {
-    Some(sticky_key(headers.get(header::TRACE)?.as_bytes().get(3..35)?))
 }
 
 impl Watched {
@@ -55,7 +49,6 @@ impl Watched {
         Some(Box::new(Self {
             open: Some(watch.begin()),
             watch: Some(Arc::clone(watch)),
-            trace: trace_hash(headers),
             world: Arc::clone(world),
             began: world.mono(),
             took: None,
@@ -96,7 +89,7 @@ impl Drop for Watched {
         if let Some(watch) = &self.watch {
             let took = self.took.unwrap_or_else(|| self.world.mono().since(self.began));
             let is_abandoned = self.took.is_none() && took >= ABANDONED_AFTER;
-            watch.end(took, self.has_failed || is_abandoned, self.trace);
+            watch.end(took, self.has_failed || is_abandoned);
         }
     }
 }

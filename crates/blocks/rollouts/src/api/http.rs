@@ -183,8 +183,8 @@ async fn change(
 fn plan(new: NewRollout) -> Result<Rollout, Fault> {
     let (version, outcomes_min) =
         (new.version.trim().to_owned(), new.outcomes.unwrap_or(200).into());
-    if !(1..=128).contains(&version.len()) || version.contains(char::is_control) {
-        return Err(malformed("a version has 1 to 128 bytes"));
+    if !(1..=64).contains(&version.len()) || version.contains(char::is_control) {
+        return Err(malformed("a version has 1 to 64 bytes"));
     } else if outcomes_min < OUTCOMES_MIN {
         return Err(malformed(&format!(
             "versions cannot be compared by fewer than {OUTCOMES_MIN} outcomes"
