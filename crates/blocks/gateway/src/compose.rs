@@ -180,9 +180,17 @@ async fn get(
         StatusCode::NO_CONTENT => Ok(Json::NULL),
         status if status.is_client_error() => Err(failed(part, status)),
         status if !status.is_success() => Err(bad()),
-        _ => serde_json::from_slice(without_bom(
-            &read_body(host, reply.into_body(), deadline).await.map_err(|_| bad())?,
-        ))
-        .map_err(|_| bad()),
+        _ => {
+            let content = read_body(host, reply.into_body(), deadline).await.map_err(|_| {
+                if deadline.expired(host.world.mono()) {
+                    failed(part, StatusCode::GATEWAY_TIMEOUT)
+                } else {
+                    bad()
+                }
+            })?;
+            serde_json::from_slice(without_bom(&content))
+                .inspect_err(|why| tracing::info!(part = part.name, %why, "a part of a composition is not JSON"))
+                .map_err(|_| bad())
+        }
     }
 }

@@ -135,7 +135,7 @@ pub(crate) async fn answer(
         }
     };
     if !is_grpc && !head.headers.contains_key(header::EXPECT) {
-        upload::discard(host, body);
+        upload::discard(&host.world, body);
     }
     x.complete(reply.headers_mut(), origin);
     let route = x.entry.map(|it| &it.rule.name);
@@ -213,7 +213,7 @@ impl<'a> Exchange<'a> {
         backend.request.apply(&mut head.headers);
         head.headers.insert(marks::GATEWAY, named);
         head.headers.extend(variant.map(|it| (marks::VARIANT, it.into())));
-        let body = self.check(entry, (head, &path), std::mem::take(body)).await?;
+        let body = self.check(entry, (head, &path), body).await?;
         let forward = Forward { x: self, rule: &entry.rule, backend: &backend.name, head, path };
         let mut reply = forward.answer(backend, body, upgrading, identity.as_deref()).await?;
         self.session.iter_mut().for_each(|it| it.note_instance(&reply));
@@ -270,8 +270,12 @@ impl<'a> Exchange<'a> {
         &self,
         entry: &Entry,
         request: (&Parts, &CanonicalPath),
-        body: Body,
+        body: &mut Body,
     ) -> Result<Body, Refusal> {
+        if !self.is_grpc {
+            upload::check_length(self.host, body)?;
+        }
+        let body = std::mem::take(body);
         let Some(policy) = entry.rule.policy.as_ref().filter(|it| it.spec.openapi.is_some()) else {
             return Ok(body);
         };

@@ -5,9 +5,9 @@ use crate::{api::codes, refusal::Refusal};
 use bytes::Bytes;
 use http::StatusCode;
 use http_body::{Body as _, Frame, SizeHint};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Limited};
 use outrigger_calls::{Body, BoxError, LazyTimer, REPLAY_BYTES_MAX, body};
-use outrigger_kernel::{Mono, World};
+use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_server::{Host, http::read_body};
 use std::{
     pin::Pin,
@@ -21,6 +21,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The time that each byte allows: a kilobyte takes a second.
 const PER_BYTE: Duration = Duration::from_millis(1);
+/// The most bytes that are read of a body after its refusal.
+const DISCARDED_MAX: usize = 32 << 20;
 
 /// The most bodies that stream at once, to apps and to endpoints: half of the connections that one of them can have.
 const STREAMING_MAX: [usize; 2] = [2_048, 512];
@@ -52,15 +54,15 @@ fn too_many() -> Refusal {
         .header(http::header::RETRY_AFTER, 1)
 }
 
-fn guard(
-    host: &Host,
-    body: Body,
-    place: Option<OwnedSemaphorePermit>,
-) -> Result<(Body, Ending), Refusal> {
+/// Refuses a body that is known to be too large.
+pub(crate) fn check_length(host: &Host, body: &Body) -> Result<(), Refusal> {
+    (body.size_hint().lower() <= host.settings.max_body_bytes as u64)
+        .then_some(())
+        .ok_or_else(too_large)
+}
+
+fn guard(host: &Host, body: Body, place: Option<OwnedSemaphorePermit>) -> (Body, Ending) {
     let (bytes_left, ending) = (host.settings.max_body_bytes, Ending::default());
-    if body.size_hint().lower() > bytes_left as u64 {
-        return Err(too_large());
-    }
     let (world, timer) = (Arc::clone(&host.world), LazyTimer::default());
     let guarded = Guarded {
         body,
@@ -72,13 +74,13 @@ fn guard(
         ending: Arc::clone(&ending),
         _place: place,
     };
-    Ok((body::streamed(guarded), ending))
+    (body::streamed(guarded), ending)
 }
 
 /// Reads all of a body.
 pub(crate) async fn read(host: &Host, body: Body) -> Result<Bytes, Refusal> {
-    let (body, ending) = guard(host, body, None)?;
-    let deadline = outrigger_kernel::Deadline::after(&*host.world, Duration::from_secs(3_600));
+    let (body, ending) = guard(host, body, None);
+    let deadline = Deadline::after(&*host.world, Duration::from_secs(3_600));
     Box::pin(read_body(host, body, deadline)).await.map_err(|fault| {
         match (ending.get(), fault.http()) {
             (Some(refusal), _) => refusal.clone(),
@@ -92,11 +94,16 @@ pub(crate) async fn read(host: &Host, body: Body) -> Result<Bytes, Refusal> {
 }
 
 /// Reads and drops a body that nobody has wanted. A client that sends all of it before it reads would lose its response otherwise.
-pub(crate) fn discard(host: &Host, body: Body) {
-    if let Some(Ok((mut body, _))) = (!body.is_end_stream()).then(|| guard(host, body, None)) {
-        let reading = async move { while let Some(Ok(_)) = body.frame().await {} };
-        drop(host.world.spawn("unwanted body", Box::pin(reading)));
+pub(crate) fn discard(world: &Arc<dyn World>, body: Body) {
+    if body.is_end_stream() {
+        return;
     }
+    let (mut body, own) = (Limited::new(body, DISCARDED_MAX), Arc::clone(world));
+    let reading = async move {
+        let all = async { while let Some(Ok(_)) = body.frame().await {} };
+        within(&*own, Deadline::after(&*own, PATIENCE), all).await.unwrap_or_default();
+    };
+    drop(world.spawn("unwanted body", Box::pin(reading)));
 }
 
 /// The body for `backend`.
@@ -116,7 +123,7 @@ pub(crate) async fn pass(
                 .get_or_init(|| Places(STREAMING_MAX.map(|it| Arc::new(Semaphore::new(it)))));
             let is_endpoint = host.components.load().endpoints.iter().any(|it| it == backend);
             let place = Arc::clone(&places[usize::from(is_endpoint)]).try_acquire_owned();
-            let (body, ending) = guard(host, body, Some(place.map_err(|_| too_many())?))?;
+            let (body, ending) = guard(host, body, Some(place.map_err(|_| too_many())?));
             Ok((body, Some(ending)))
         }
     }
@@ -131,6 +138,9 @@ impl http_body::Body for Guarded {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let (now, this) = (self.world.mono(), self.get_mut());
+        if let Some(refusal) = this.ending.get() {
+            return this.end(refusal.clone());
+        }
         let refusal = match Pin::new(&mut this.body).poll_frame(cx) {
             Poll::Pending => {
                 let due = this.waits_since.get_or_insert(now).plus(this.allowed);
@@ -145,6 +155,7 @@ impl http_body::Body for Guarded {
                     + PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX))
                 .min(PATIENCE);
                 let Some(left) = this.bytes_left.checked_sub(bytes) else {
+                    discard(&this.world, std::mem::take(&mut this.body));
                     return this.end(too_large());
                 };
                 this.bytes_left = left;
@@ -155,7 +166,7 @@ impl http_body::Body for Guarded {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.ending.get().is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
