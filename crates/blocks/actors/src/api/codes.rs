@@ -3,8 +3,7 @@
 outrigger_server::catalogue! {
     INVOKE = "ERR_ACTOR_INVOKE_METHOD", "", 500, Internal, "";
     STACK_DEPTH = "ERR_ACTOR_STACK_DEPTH", "", 500, ResourceExhausted, "";
-    INSTANCE_MISSING = "ERR_ACTOR_INSTANCE_MISSING", "", 400, Internal,
-        "Save during a turn of the actor, and not while it is deactivated.";
+    INSTANCE_MISSING = "ERR_ACTOR_INSTANCE_MISSING", "", 400, Internal, "";
     STATE_GET = "ERR_ACTOR_STATE_GET", "", 500, Internal, "";
     STATE_SAVE = "ERR_ACTOR_STATE_TRANSACTION_SAVE", "", 500, Internal, "";
     TYPE_RESERVED = "ERR_ACTOR_TYPE_RESERVED", "", 403, PermissionDenied, "";
