@@ -212,3 +212,19 @@ fn a_new_version_gets_the_events_that_the_old_one_keeps_failing() -> Result<()> 
     assert_eq!(new.wait_for("/on/paid", 1)[0]["data"], 1);
     Ok(())
 }
+
+#[test]
+fn the_instances_of_a_version_are_called_in_turn() -> Result<()> {
+    let (caller, _old) = begin(&["10%:manual"])?;
+    let new = [(); 3].map(|()| deploy(&caller, "v2", (200, 200)).unwrap());
+    let counts = || new.each_ref().map(|(_, app)| app.bodies("/work").len());
+    eventually("a call of each", || {
+        (0..20).for_each(|_| drop(call(&caller, &[])));
+        (!counts().contains(&0)).then_some(())
+    });
+    let before = counts();
+    assert!((0..5_000).filter(|_| call(&caller, &[]) == "v2").nth(29).is_some());
+    let after = counts();
+    assert!((0..3).all(|at| after[at] - before[at] >= 7), "{before:?} {after:?}");
+    Ok(())
+}

@@ -83,6 +83,10 @@ impl Requirements {
         move |channel| channel.takes(self) && best.is_none_or(|best| rank(channel) == best)
     }
 
+    pub(super) fn is_for_new(&self) -> bool {
+        self.side.as_ref().is_some_and(|(_, is_for_new)| *is_for_new)
+    }
+
     /// The first requirement that is in `unready`.
     pub(crate) fn missing(&self, unready: &BTreeSet<String>) -> Option<&str> {
         let lines = self.capabilities.iter().filter_map(|line| line.to_str().ok());

@@ -132,7 +132,8 @@ pub struct Instances {
     has_peers: bool,
     /// The app's name resolution entry, if it is also looked up on other hosts.
     pub(crate) lookup: Option<Opaque<Arc<ResolvedApp>>>,
-    turn: AtomicUsize,
+    /// Whose turn it is. The new version of a rollout has the second, or its few calls would all find the same instance next.
+    turns: [AtomicUsize; 2],
     /// The directory in which the app can be looked up again.
     directory: Weak<Directory>,
     /// For an app that has lost all instances: its last channel, and when it was lost.
@@ -173,7 +174,7 @@ impl Instances {
             zone,
             ends,
             lookup: lookup.map(Opaque::new),
-            turn: AtomicUsize::new(0),
+            turns: Default::default(),
             directory: Weak::new(),
             left: None,
             split: None,
@@ -302,7 +303,8 @@ impl Instances {
                 return Ok(Arc::clone(&found.channel));
             }
         }
-        let turn = if count > 1 { self.next_turn(|it| takes(&it) && !it.is_away()) } else { 0 };
+        let turn =
+            if count > 1 { self.next_turn(required, |it| takes(&it) && !it.is_away()) } else { 0 };
         let near_first = || self.near_first(turn);
         let fresh = || near_first().filter(takes).filter(untried);
         let picked = fresh()
@@ -328,8 +330,13 @@ impl Instances {
     }
 
     /// The next turn. Those of instances that are not available are passed over, or one neighbour would get all their calls.
-    fn next_turn(&self, is_available: impl Fn(&Arc<AppChannel>) -> bool) -> usize {
-        let draw = || self.turn.fetch_add(1, Ordering::Relaxed);
+    fn next_turn(
+        &self,
+        required: &Requirements,
+        is_available: impl Fn(&Arc<AppChannel>) -> bool,
+    ) -> usize {
+        let draw =
+            || self.turns[usize::from(required.is_for_new())].fetch_add(1, Ordering::Relaxed);
         let starts = iter::once(0).chain(self.ends.iter().copied());
         let mut groups = starts.zip(&self.ends).map(|(start, end)| start..*end);
         let nearest = groups.find(|group| self.channels[group.clone()].iter().any(&is_available));

@@ -247,7 +247,7 @@ async fn start(
             })
         }
         _ if old.is_empty() => Err(malformed(&format!(
-            "no instance of {} with another version than {} is running, and a first version needs no rollout; an app of another namespace is named as ID.NAMESPACE",
+            "no instance of {} with another version than {} is running: start the old version, or deploy a first one without a rollout; an app of another namespace is named as ID.NAMESPACE",
             app.1, plan.version
         ))),
         _ if let Some(page) = &page => {
@@ -324,8 +324,8 @@ async fn abort(
             Err(Fault::new(
                 &codes::CONFLICT,
                 format!(
-                    "{} has won, and the old version has no ready instance to go back to",
-                    it.version
+                    "{} has won, and {} has no ready instance to go back to; for another version, start a rollout",
+                    it.version, it.old.join(" or ")
                 ),
             ))
         }
