@@ -108,6 +108,14 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
+    /// Whether the new version has outcomes that hang, and the old one has had none as long.
+    pub(crate) fn hangs_alone(&self) -> bool {
+        matches!(self.what, Bad::Hanging(_))
+            && self.new.bad > 0
+            && self.old.bad == 0
+            && self.old.count > 0
+    }
+
     pub(crate) fn describe(&self) -> String {
         let Self { kind, what, new, old } = self;
         let what = match what {

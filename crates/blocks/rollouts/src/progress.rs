@@ -310,6 +310,10 @@ impl Rollout {
                 format!("{} s more", end.saturating_sub(now.0).div_ceil(1_000).max(1))
             }
             _ if self.percent() == 0.0 => return None,
+            Some(end) if new.ready.0 < end => format!("the next report of {}", self.version),
+            _ if new.counts.compare(&of_old).any(|it| it.hangs_alone()) => {
+                format!("the end of calls or events that hang at {}", self.version)
+            }
             _ if count < self.outcomes_min => format!(
                 "calls or events: {} has had {count} of {}",
                 self.version, self.outcomes_min

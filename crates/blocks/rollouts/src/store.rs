@@ -59,7 +59,10 @@ impl Rollouts {
                 Some(new) => tx.put(&ROLLOUTS, app, new, None),
                 None => tx.delete(&ROLLOUTS, app),
             }
-            tx.write(Write::DeleteRange { range: REPORTS.range(app) });
+            // Within a round they stay: the last of an absent instance tells since when it is away.
+            if old.map(|it| it.round) != new.map(|it| it.round) {
+                tx.write(Write::DeleteRange { range: REPORTS.range(app) });
+            }
             // A full disk must not keep a bad version in service.
             tx.making_room();
             Ok::<_, TransactError<StoreFault>>(true)

@@ -2,9 +2,11 @@
 
 use crate::{
     progress::Next,
+    store::Rollouts,
     tables::{Counts, Outcomes, Phase, Report, Rollout, Step},
 };
 use outrigger_kernel::Wall;
+use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_resilience::sticky_key;
 use std::time::Duration;
 
@@ -201,7 +203,8 @@ fn a_version_that_hangs_has_died_or_fails_alone_does_not_win() {
     };
     assert_eq!(verdict(open(1), [MINUTE; 2]).unwrap().0, Phase::Done);
     assert!(verdict(open(20), [MINUTE; 2]).unwrap().1.contains("had not ended after 5 s"));
-    assert_eq!(verdict(|_| (), [MINUTE, MINUTE - 6_000]), None);
+    assert_eq!(verdict(|it| it.record_open(Duration::from_secs(20)), [MINUTE; 2]), None);
+    assert_eq!(verdict(|_| (), [MINUTE, MINUTE - 1_000]), None);
     assert_eq!(verdict(|_| (), [0, MINUTE]).unwrap().0, Phase::Done);
     assert_eq!(verdict(|it| it.failed = 200, [0, MINUTE]).unwrap().0, Phase::RolledBack);
 }
@@ -286,4 +289,16 @@ fn a_replaced_version_comes_before_one_that_has_failed() {
     let won = after(&failed, "3", "1").promoted(&Default::default(), Wall(0));
     let last = after(&won, "4", "3").rolled_back(String::new(), Wall(0));
     assert_eq!(["3", "1", "2", "4"].map(|it| last.rank(it)), [0, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn the_report_of_an_absent_instance_outlasts_the_note_of_its_absence() {
+    let world = outrigger_sim::SimWorld::new(1);
+    let rollouts = Rollouts(Space::new(Memory::new(world.clone()), world));
+    let (app, stepping) = (Default::default(), plan(&[(5.0, 5)]));
+    let absent = Rollout { is_absent: true, ..stepping.clone() };
+    rollouts.replace(&app, None, Some(&stepping)).await.unwrap();
+    rollouts.report(&app, 7, &reports(0, MINUTE)[1]).await.unwrap();
+    rollouts.replace(&app, Some(&stepping), Some(&absent)).await.unwrap();
+    assert!(rollouts.read(&app).await.unwrap().unwrap().1.new.is_ready(Wall(MINUTE)));
 }

@@ -7,7 +7,7 @@ use outrigger_kernel::{Mono, World};
 use outrigger_resilience::header;
 use std::{sync::Arc, time::Duration};
 
-/// A call whose caller gives up after this time, without a response, has failed.
+/// A call whose caller gives up after this time, without a response or the rest of one, has failed.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 /// Is told of each call of an app.
@@ -74,7 +74,8 @@ impl Watched {
             }
             Ok(response) => {
                 let body = std::mem::take(response.body_mut());
-                *response.body_mut() = observed(body, move |frame, _| {
+                *response.body_mut() = observed(body, move |frame, is_last| {
+                    self.open.take_if(|_| is_last);
                     self.has_failed |= frame.as_ref().is_some_and(|it| {
                         it.as_ref().map_or(true, |it| it.trailers_ref().is_some_and(is_failure))
                     });
@@ -87,9 +88,44 @@ impl Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         if let Some(watch) = &self.watch {
-            let took = self.took.unwrap_or_else(|| self.world.mono().since(self.began));
-            let is_abandoned = self.took.is_none() && took >= ABANDONED_AFTER;
-            watch.end(took, self.has_failed || is_abandoned);
+            let age = self.world.mono().since(self.began);
+            let waited = age.saturating_sub(self.took.unwrap_or_default());
+            let is_abandoned = self.open.is_some() && waited >= ABANDONED_AFTER;
+            watch.end(self.took.unwrap_or(age), self.has_failed || is_abandoned);
         }
     }
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn a_response_whose_rest_is_given_up_on_has_failed() {
+    use http_body_util::BodyExt;
+    use std::sync::Mutex;
+
+    #[derive(Default)]
+    struct Ends(Mutex<Vec<bool>>);
+
+    impl CallWatch for Ends {
+        fn begin(&self) -> Box<dyn Send + Sync> {
+            Box::new(())
+        }
+
+        fn end(&self, _: Duration, has_failed: bool) {
+            self.0.lock().unwrap().push(has_failed);
+        }
+    }
+    let (world, ends): (Arc<dyn World>, Arc<Ends>) =
+        (outrigger_sim::SimWorld::new(1), Arc::default());
+    for is_read in [true, false] {
+        let watched = Watched::begin(&(Arc::clone(&ends) as _), &HeaderMap::new(), &world).unwrap();
+        let response =
+            Response::builder().header("content-length", 2).body(crate::body::full("ok"));
+        let mut result = Ok(response.unwrap());
+        watched.end(&mut result);
+        world.sleep(2 * ABANDONED_AFTER).await;
+        if is_read {
+            result.unwrap().into_body().collect().await.unwrap();
+        }
+    }
+    assert_eq!(*ends.0.lock().unwrap(), [false, true]);
 }
