@@ -213,8 +213,9 @@ async fn start(
 ) -> Result<Json<RolloutStatus>, Fault> {
     let (app, plan) = (named(x, &request.path()?[0])?, plan(request.json().await?)?);
     let conflict = |why: String| Fault::new(&codes::CONFLICT, why);
-    let mut old = versions(x, &app, false);
-    let is_deployed = old.remove(&plan.version);
+    let (mut old, mut ready) = (versions(x, &app, false), versions(x, &app, true));
+    old.remove(&plan.version);
+    let is_deployed = ready.remove(&plan.version);
     let mut page = None;
     if let Some(slo) = &plan.slo {
         page = Box::pin(outrigger_insight::api::slos::page_of(x.host, slo)).await?;
@@ -255,9 +256,10 @@ async fn start(
         }
         before => {
             let mut losers = before.map(|it| it.losers.clone()).unwrap_or_default();
-            // A loser that is all there is has become the old version.
-            let is_alone = old.iter().all(|it| losers.contains(it));
-            losers.retain(|it| *it != plan.version && !(is_alone && old.contains(it)));
+            // A loser that does all the work has become the old version.
+            let working = if ready.is_empty() { &old } else { &ready };
+            let is_alone = working.iter().all(|it| losers.contains(it));
+            losers.retain(|it| *it != plan.version && !(is_alone && working.contains(it)));
             let old = old.iter().filter(|it| !losers.contains(it)).cloned().collect();
             Ok(Rollout { old, losers, ..plan.after(before, now) })
         }
@@ -324,8 +326,8 @@ async fn abort(
             Err(Fault::new(
                 &codes::CONFLICT,
                 format!(
-                    "{} has won, and {} has no ready instance to go back to; for another version, start a rollout",
-                    it.version, it.old.join(" or ")
+                    "{} has won, and no version that it has replaced is ready; for another, start a rollout",
+                    it.version
                 ),
             ))
         }
