@@ -143,6 +143,7 @@ async fn follow(
     wait: Option<Duration>,
 ) -> Result<RolloutStatus, Failure> {
     let began = context.world.mono();
+    let is_over = || wait.is_some_and(|it| context.world.mono().since(began) >= it);
     let (mut told, mut answered, mut awaited) = (String::new(), None, None);
     loop {
         // Each time anew, since the runtime that has answered may be of the version that is being replaced.
@@ -168,7 +169,7 @@ async fn follow(
             {
                 return Ok(status);
             }
-            Ok(status) if wait.is_some_and(|it| context.world.mono().since(began) >= it) => {
+            Ok(status) if is_over() => {
                 return Err(Failure::new("OUTR-0021", Exit::Timeout, "the rollout goes on")
                     .why(summary(&status)));
             }
@@ -190,7 +191,9 @@ async fn follow(
                 }
                 answered = Some(context.world.mono());
             }
-            Err(_) if answered.is_some_and(|at| context.world.mono().since(at) < WAITS.1) => {}
+            Err(_)
+                if !is_over()
+                    && answered.is_some_and(|at| context.world.mono().since(at) < WAITS.1) => {}
             // The exit code 1 is that of a rollback.
             Err(failure) if failure.exit() == Exit::Failed => {
                 return Err(Failure::new(
