@@ -75,9 +75,9 @@ pub use http_client::{
     Timeouts, resolve, strip_hop_by_hop,
 };
 pub use invoke::{
-    AccessList, AttemptLog, BadPath, CallOptions, CallPolicy, CallWatch, Caller, CanonicalPath,
-    FAILURES, Forwarding, Gate, GatedCall, HeaderEdits, Inbound, Invocation, Invoker, Over,
-    PATH_BYTES_MAX, RETRY, Refusal, StickyBy, access, grpc,
+    ABANDONED_AFTER, AccessList, AttemptLog, BadPath, CallOptions, CallPolicy, CallWatch, Caller,
+    CanonicalPath, FAILURES, Forwarding, Gate, GatedCall, HeaderEdits, Inbound, Invocation,
+    Invoker, Over, PATH_BYTES_MAX, RETRY, Refusal, StickyBy, access, grpc,
 };
 pub use opaque::Opaque;
 pub use outbound::{

@@ -40,8 +40,8 @@ pub(crate) use outcome::{Classify, grpc_class};
 pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
 pub use policy::{CallOptions, CallPolicy, RETRY};
 pub(crate) use response::{PolledFrame, observed};
-pub use watched::CallWatch;
 pub(crate) use watched::Watched;
+pub use watched::{ABANDONED_AFTER, CallWatch};
 
 use crate::{
     Alternates, Body, CallError, Instances, OutboundClient, Target, Timeouts,

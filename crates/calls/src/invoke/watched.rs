@@ -8,7 +8,7 @@ use outrigger_resilience::header;
 use std::{sync::Arc, time::Duration};
 
 /// A call whose caller gives up after this time, without a response or the rest of one, has failed.
-const ABANDONED_AFTER: Duration = Duration::from_secs(1);
+pub const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 /// Is told of each call of an app.
 pub trait CallWatch: Send + Sync {

@@ -63,6 +63,28 @@ async fn a_broken_body_and_a_failure_in_trailers_count_as_failed() {
 }
 
 #[tokio::test]
+async fn a_caller_that_wants_only_the_status_causes_no_failure() {
+    let app = |_| async {
+        let stalled = StreamBody::new(stream::pending::<Result<Frame<Bytes>, &str>>());
+        Response::builder().header("content-length", 2).body(stalled).unwrap()
+    };
+    let (port, _task) = serve(&world(), app).await;
+    let options = NodeOptions { app: Some((port, AppProtocol::H2c)), ..NodeOptions::default() };
+    let (node, failures) = (Node::start(options).await, Arc::<Failures>::default());
+    node.host.metrics.observe_with(Arc::clone(&failures) as _);
+    for waits in [false, true] {
+        let request = Request::get("/v1.0/invoke/compat/method/m").header("host", "h");
+        let request = request.body(body::empty()).unwrap();
+        let response = Box::pin(handle(Arc::clone(&node.host), Surface::Full, request)).await;
+        if waits {
+            node.world.sleep(outrigger_calls::ABANDONED_AFTER).await;
+        }
+        assert_eq!(response.status(), 200);
+    }
+    assert_eq!(*failures.0.lock().unwrap(), [false, true]);
+}
+
+#[tokio::test]
 async fn a_request_for_an_unknown_component_counts_as_failed() {
     let (node, failures) = (Node::start(NodeOptions::default()).await, Arc::<Failures>::default());
     node.host.metrics.observe_with(Arc::clone(&failures) as _);

@@ -14,13 +14,14 @@ use crate::{
 use bytes::Bytes;
 use http::{Method, Response, StatusCode, header::CONTENT_TYPE};
 use http_body::{Body as _, Frame, SizeHint};
-use outrigger_calls::{Body, body::BoxError};
+use outrigger_calls::{ABANDONED_AFTER, Body, body::BoxError};
 use outrigger_kernel::TraceContext;
 use outrigger_work::Tracked;
 use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 use tonic::Code;
 
@@ -40,6 +41,8 @@ pub(super) struct ObservedBody {
     attempts: u32,
     call: CallFacts,
     started: Started,
+    /// How long the head has taken.
+    head_took: Duration,
     spans: Option<Arc<OpenSpans>>,
     _listed: Option<Tracked<hanging::Call>>,
 }
@@ -80,6 +83,7 @@ impl ObservedBody {
             attempts: head.attempts,
             call: head.call,
             started,
+            head_took: head.took,
             spans,
             _listed: bytes_left.and(listed),
         });
@@ -129,14 +133,16 @@ impl http_body::Body for ObservedBody {
 impl Drop for ObservedBody {
     fn drop(&mut self) {
         let [namespace, target, method, operation] = &self.names;
-        if self.failure.is_none() && self.bytes_left.is_some_and(|left| left > 0) {
+        let took = self.started.elapsed(&*self.host.world);
+        // A caller that leaves at once has wanted only the head.
+        let has_waited = took.saturating_sub(self.head_took) >= ABANDONED_AFTER;
+        if self.failure.is_none() && has_waited && self.bytes_left.is_some_and(|left| left > 0) {
             (self.status, self.failure) = (abandoned(), Some(CALLER_LEFT.to_owned()));
         }
         if let Some((spans, cause)) = self.spans.as_ref().zip(self.failure.as_ref()) {
             spans.fail(cause);
         }
-        let (took, outcome) =
-            (self.started.elapsed(&*self.host.world), Outcome::of(self.failure.as_ref()));
+        let outcome = Outcome::of(self.failure.as_ref());
         self.host.metrics.invoked(&self.labels.0, &self.labels.1, self.status, took);
         self.host.metrics.observe(&Observation {
             method,
