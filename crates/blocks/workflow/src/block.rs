@@ -96,13 +96,7 @@ impl Block for WorkflowBlock {
     }
 
     fn add_metadata(&self, host: &Host, metadata: &mut pb::GetMetadataResponse) {
-        metadata.workflows = Workflows::of(host).map(|workflows| pb::MetadataWorkflows {
-            connected_workers: i32::try_from(workflows.workers()).unwrap_or(i32::MAX),
-        });
-        let components = host.components.load();
-        let names = components.workflow_access.iter().map(|policy| policy.head.name.clone());
-        metadata.workflow_access_policies =
-            names.map(|name| pb::MetadataWorkflowAccessPolicy { name }).collect();
+        api::metadata::add(host, metadata);
     }
 }
 

@@ -184,6 +184,14 @@ impl Workers {
         locked(&self.state).workers.len()
     }
 
+    /// How many instances the workers have a turn or an activity of, and how many activities they have.
+    pub(crate) fn in_flight(&self) -> (usize, usize) {
+        let state = locked(&self.state);
+        let subjects = || state.in_flight.values().map(|item| &item.subject);
+        let instances: HashSet<_> = subjects().map(|(instance, _)| instance).collect();
+        (instances.len(), subjects().filter(|(_, activity)| activity.is_some()).count())
+    }
+
     /// Whether room is reserved for an activity that has not been sent yet.
     pub(crate) fn has_unsent_activities(&self) -> bool {
         locked(&self.state).unsent[Kind::Activity as usize] > 0

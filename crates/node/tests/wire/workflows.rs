@@ -189,3 +189,27 @@ async fn the_input_of_a_rerun_keeps_every_digit() {
     assert_eq!(tokio::task::spawn_blocking(rerun).await.unwrap().status, 202);
     assert_eq!(worker.activity().await.input.as_deref(), Some(input));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metadata_counts_the_work_of_workers_as_actors() {
+    let node = Node::start(NodeOptions::default()).await;
+    let counts = || {
+        let mut metadata = outrigger_proto::runtime::v1::GetMetadataResponse::default();
+        WorkflowBlock.add_metadata(&node.host, &mut metadata);
+        let prefix = format!("dapr.internal.default.{}.", node.host.app_id);
+        let listed = metadata.active_actors_count.into_iter();
+        listed
+            .map(|it| format!("{} {}", it.r#type.replace(&prefix, ""), it.count))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(counts(), [""; 0]);
+    let mut worker = Worker::connect(&node).await;
+    assert_eq!(counts(), ["workflow 0", "activity 0", "retentioner 0"]);
+    let start = pb::CreateInstanceRequest { name: "order".to_owned(), ..Default::default() };
+    let charge = pb::ScheduleTaskAction { name: "charge".to_owned(), ..Default::default() };
+    let mut client = worker.client.clone();
+    let turn = worker.turn(0, WorkflowActionType::ScheduleTask(charge));
+    tokio::join!(client.start_instance(start), turn).0.unwrap();
+    worker.items.message().await.unwrap();
+    assert_eq!(counts(), ["workflow 1", "activity 1", "retentioner 0"]);
+}

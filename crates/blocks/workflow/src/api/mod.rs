@@ -5,6 +5,7 @@ mod grpc;
 pub mod http;
 mod list;
 pub mod messages;
+pub(crate) mod metadata;
 mod observer;
 mod operation;
 pub mod parameters;
