@@ -344,6 +344,7 @@ async fn messages_too_large_and_keys_too_short() {
         (refused.code(), reason(&refused).as_str()),
         (Code::ResourceExhausted, "ERR_BODY_READ")
     );
+    assert_eq!(refused.message(), "grpc: received message larger than max (2021 vs. 1000)");
     let refused = client.set_metadata(pb::SetMetadataRequest::default()).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
 }

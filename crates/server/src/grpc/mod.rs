@@ -368,13 +368,21 @@ impl GrpcRouter {
                 } else {
                     (rpc.serve)(call, request).await
                 };
-            // Replace the codec's `OUT_OF_RANGE` for an oversized message with an error that has a code and a remedy.
+            // Replace the codec's `OUT_OF_RANGE` for an oversized message with an error that has a code.
             if answer.headers().get("grpc-status").is_none_or(|status| status != "11") {
                 return with_metadata_first(answer);
             }
             let limit = self.host.settings.max_body_bytes.saturating_mul(rpc.bodies);
-            let message = format!("the message is larger than the {limit} bytes allowed");
-            Fault::new(&catalogue::BODY_TOO_LARGE, message)
+            let text = Status::from_header_map(answer.headers()).map(|it| it.message().to_owned());
+            let size =
+                text.iter().flat_map(|it| it.split(' ')).find_map(|it| it.parse::<u64>().ok());
+            // The words of grpc-go, which clients look for.
+            let sizes =
+                size.map_or_else(|| limit.to_string(), |size| format!("{size} vs. {limit}"));
+            let message = format!("grpc: received message larger than max ({sizes})");
+            Fault::new(&catalogue::BODY_TOO_LARGE, "")
+                .worded(message)
+                .with("setting", "--max-body-size")
         } else {
             let operation = path.rsplit('/').next().unwrap_or_default();
             unsupported::fault(operation, &self.host.components.load())
