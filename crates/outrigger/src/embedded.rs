@@ -80,6 +80,7 @@ async fn start(flags: &Flags) -> Result<lifecycle::StartedRuntime, Failure> {
         environment,
         banner: false,
         as_dapr: false,
+        as_daprd: false,
         restart: false,
         when_taken: WhenTaken::Forward,
     };

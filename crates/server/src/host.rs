@@ -107,6 +107,8 @@ pub struct Settings {
     pub app: AppConnection,
     /// Whether the app is asked for its subscriptions when it starts.
     pub ask_for_subscriptions: bool,
+    /// Whether it is also asked while it has no broker, so that a missing one is reported.
+    pub ask_without_broker: bool,
     /// Whether it is asked for its actor types.
     pub ask_for_actors: bool,
     /// Whether idempotency keys are checked, whatever the configuration says.
@@ -134,6 +136,7 @@ impl Default for Settings {
             log_requests: false,
             app: AppConnection::default(),
             ask_for_subscriptions: true,
+            ask_without_broker: true,
             ask_for_actors: true,
             idempotency_keys: false,
             features: Vec::new(),

@@ -72,6 +72,7 @@ pub(super) async fn serve(args: GatewayArgs, context: Context) -> Outcome {
         environment: context.environment,
         banner: false,
         as_dapr: false,
+        as_daprd: false,
         restart: false,
         when_taken: WhenTaken::Fail,
     };

@@ -72,6 +72,7 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
         environment: context.environment,
         banner: true,
         as_dapr,
+        as_daprd: false,
         restart: args.restart,
         when_taken: WhenTaken::Forward,
     };

@@ -36,7 +36,8 @@ pub(super) async fn run(args: SidecarArgs, context: Context) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     let (mut layers, _) = args.flags.layers_in(&context)?;
-    if context.name == ProgramName::Daprd {
+    let as_daprd = context.name == ProgramName::Daprd;
+    if as_daprd {
         layers.as_daprd();
     }
     if args.wait {
@@ -45,15 +46,17 @@ pub(super) async fn run(args: SidecarArgs, context: Context) -> Outcome {
     }
     let mut launch = launch::sidecar(&layers, &context.environment)?;
     // Like Dapr, `daprd` has no default components.
-    launch.node.default_components = context.name != ProgramName::Daprd;
-    launch.node.paths_as_labels = context.name == ProgramName::Daprd;
-    let format = if context.name == ProgramName::Daprd { "text" } else { "auto" };
+    launch.node.default_components = !as_daprd;
+    launch.node.paths_as_labels = as_daprd;
+    launch.apps.iter_mut().for_each(|app| app.settings.api.ask_without_broker = !as_daprd);
+    let format = if as_daprd { "text" } else { "auto" };
     let log = log_settings(&layers, &context, &launch, (format, LineFormat::Logfmt, Sink::Stdout));
     let options = RunOptions {
         line: context.line,
         environment: context.environment,
         banner: false,
         as_dapr: false,
+        as_daprd,
         restart: false,
         when_taken: WhenTaken::Fail,
     };

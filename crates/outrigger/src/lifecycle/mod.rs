@@ -48,6 +48,8 @@ pub(crate) struct RunOptions {
     pub(crate) banner: bool,
     /// Whether to print the output of Dapr's CLI.
     pub(crate) as_dapr: bool,
+    /// Whether it stands in for `daprd`, for which a signal during the start is no failure.
+    pub(crate) as_daprd: bool,
     /// Whether apps that end unexpectedly are started again.
     pub(crate) restart: bool,
     /// What to do when a port is taken.
@@ -69,12 +71,12 @@ pub(crate) async fn run(
         let orphans = async move { supervise::reap_orphans(&*own).await };
         drop(world.spawn("orphans", Box::pin(orphans)));
     }
+    // A standby waits in its start for as long as all is well, so its stop is no failure.
+    let may_stop_early = options.as_daprd || matches!(launch.node.data, DataLocation::Database(_));
     let mut runtime = tokio::select! {
         started = start(&launch, options, &world) => started?,
         signal = signals.end() => {
-            // A standby waits here for as long as all is well, so its stop is no failure.
-            let may_stand_by = matches!(launch.node.data, DataLocation::Database(_));
-            return Ok(if may_stand_by { ExitCode::SUCCESS } else { signal.exit().into() });
+            return Ok(if may_stop_early { ExitCode::SUCCESS } else { signal.exit().into() });
         }
     };
     let reason = runtime.until_shutdown(Some(&mut signals)).await;

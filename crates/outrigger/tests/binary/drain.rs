@@ -68,6 +68,31 @@ fn a_second_signal_exits_at_once() {
 }
 
 #[test]
+fn a_signal_during_the_start_is_no_failure_for_daprd() {
+    let sandbox = Sandbox::new();
+    for (name, verb, code) in [("outrigger", Some("sidecar"), 143), ("daprd", None, 0)] {
+        let program = sandbox.path().join(name);
+        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_outrigger"), &program).unwrap();
+        // The start waits for this store, which never answers.
+        let store = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("outrigger://{}", store.local_addr().unwrap());
+        let mut command = std::process::Command::new(program);
+        command.args(verb).args(["--app-id", "a", "--store", &address]);
+        command.current_dir(sandbox.path()).env_clear().env("HOME", sandbox.path());
+        command.env("OUTRIGGER_CLUSTER_SECRET", "a secret of over thirty-two characters");
+        let running = crate::harness::start(command);
+        store.set_nonblocking(true).unwrap();
+        let mut connection = None;
+        crate::harness::eventually("its connection", || {
+            connection = store.accept().ok();
+            connection.is_some()
+        });
+        running.signal(Signal::SIGTERM);
+        assert_eq!(running.end().0, code, "{name}");
+    }
+}
+
+#[test]
 fn an_app_that_ignores_sigterm_is_killed() {
     let sandbox = Sandbox::new();
     let port = free_port().to_string();

@@ -82,6 +82,8 @@ pub struct DeliveryTarget {
     pub sampling_rate: SamplingRate,
     /// Whether the app is asked for its subscriptions.
     pub ask_for_subscriptions: bool,
+    /// Whether it is also asked while it has no broker, no declared subscription and no request from a gateway.
+    pub ask_without_broker: bool,
     /// The schemas by which events are upcast.
     pub schemas: Option<Arc<outrigger_schemas::Checker>>,
     /// The app as `id.namespace`, and its version.

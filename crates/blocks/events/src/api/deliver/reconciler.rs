@@ -53,6 +53,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct Reconciler {
     shared: Arc<Shared>,
     app: App,
+    /// Whether there has been a reason to ask the app for its subscriptions.
+    has_to_ask: bool,
     serving: BTreeMap<Key, ActiveSubscription>,
     leaving: FuturesUnordered<BoxFuture<'static, Left>>,
     /// The leaving subscriptions whose successors wait for them.
@@ -109,6 +111,7 @@ struct Refusal {
 impl Reconciler {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self {
+            has_to_ask: shared.target.ask_without_broker || !shared.target.ask_for_subscriptions,
             shared,
             app: App::default(),
             serving: BTreeMap::new(),
@@ -144,6 +147,7 @@ impl Reconciler {
                 changed = changes.changed() => if changed.is_err() { return },
                 () = changed(&mut desired.health) => {}
                 Ok(()) = standby.changed() => {}
+                () = until_exposed(&self.shared), if !self.has_to_ask => self.has_to_ask = true,
                 () = finished(&mut self.retry_timer) => {}
                 () = finished(&mut self.app.waiting) => self.app.listens = true,
                 () = finished(&mut self.app.closing) => (self.app.listens, self.app.was_healthy) = (false, false),
@@ -170,13 +174,15 @@ impl Reconciler {
             self.list(&merge(&desired.declared, &[]), "");
             return true;
         };
+        self.has_to_ask |=
+            !desired.declared.is_empty() || !desired.components.of::<PubsubComponent>().is_empty();
         self.ask_when_ready(&channel, healthy);
         let Some(programmatic) = &self.app.programmatic else {
             self.list(
                 &merge(&desired.declared, &[]),
                 "the app has not yet said what it subscribes to",
             );
-            return self.app.listens && !healthy;
+            return self.app.listens && !(healthy && self.has_to_ask);
         };
         let wanted = merge(&desired.declared, programmatic);
         self.end_unwanted(&wanted, desired);
@@ -235,6 +241,8 @@ impl Reconciler {
                 let channel = Arc::clone(channel);
                 Box::pin(async move { discovery::listening(&channel).await })
             });
+            return;
+        } else if !self.has_to_ask {
             return;
         }
         self.app.closing.get_or_insert_with(|| {
@@ -511,9 +519,14 @@ impl App {
     }
 }
 
+/// Waits until a request has come through a gateway.
+async fn until_exposed(shared: &Shared) {
+    drop(shared.is_exposed.subscribe().wait_for(|it| *it).await.map(drop));
+}
+
 /// Waits until nothing listens at the port of an app that is behind a gateway.
 async fn until_closed(shared: Arc<Shared>, channel: Arc<AppChannel>) {
-    drop(shared.is_exposed.subscribe().wait_for(|it| *it).await.map(drop));
+    until_exposed(&shared).await;
     while !channel.refuses_connections().await {
         shared.target.world.sleep(Duration::from_secs(1)).await;
     }

@@ -118,6 +118,7 @@ impl Subscriptions {
                 telemetry: Arc::clone(&host.telemetry),
                 sampling_rate: host.settings.sampling_rate.clone(),
                 ask_for_subscriptions: host.settings.ask_for_subscriptions,
+                ask_without_broker: host.settings.ask_without_broker,
             })
         })
     }

@@ -137,6 +137,7 @@ impl Fixture {
             telemetry: self.spans.clone(),
             sampling_rate: SamplingRate::default(),
             ask_for_subscriptions: true,
+            ask_without_broker: true,
         }
     }
 

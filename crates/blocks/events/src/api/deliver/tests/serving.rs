@@ -117,6 +117,37 @@ async fn discovery_can_be_turned_off() {
 }
 
 #[tokio::test]
+async fn discovery_can_wait_for_a_broker_or_a_gateway() {
+    for gets_broker in [true, false] {
+        let (fixture, asked) = (Fixture::new(), Arc::new(AtomicU32::new(0)));
+        let count = Arc::clone(&asked);
+        let server = HttpServer::start(&fixture, move |_| {
+            count.fetch_add(1, Ordering::SeqCst);
+            (200, r#"[{"pubsubname":"broker","topic":"t","route":"/t"}]"#.to_owned())
+        })
+        .await;
+        let mut target = fixture.target(Some(fixture.channel(AppProtocol::Http, server.port)));
+        target.ask_without_broker = false;
+        let subscriptions = super::Subscriptions::new(target);
+        assert!(fixture.soon(subscriptions.start(Vec::new(), Arc::default(), None)).await);
+        assert_eq!(asked.load(Ordering::SeqCst), 0);
+        let has_route = || subscriptions.has_route(&outrigger_server::FoldedPath::new("/t"));
+        if gets_broker {
+            fixture.soon(subscriptions.reconcile(Vec::new(), fixture.components())).await;
+        } else {
+            assert_eq!(has_route(), None);
+        }
+        let known = async {
+            while subscriptions.list().is_empty() {
+                fixture.world.sleep(Duration::from_millis(5)).await;
+            }
+        };
+        fixture.soon(known).await;
+        assert_eq!((has_route(), asked.load(Ordering::SeqCst)), (Some(true), 1));
+    }
+}
+
+#[tokio::test]
 async fn forbidden_and_invalid_subscriptions_do_not_affect_others() {
     let fixture = Fixture::with(|component| {
         component.scopes.protected = ["secret".to_owned()].into();
