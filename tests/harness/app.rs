@@ -45,7 +45,7 @@ impl Incoming {
 pub struct Reply {
     /// The status.
     pub status: u16,
-    /// Headers besides the length.
+    /// Its headers. With a `content-length` of its own, the connection is closed after the body.
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: Vec<u8>,
@@ -203,7 +203,8 @@ fn serve(
         for (name, value) in &answer.headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
-        if answer.status != 204 {
+        let has_length = answer.headers.iter().any(|(name, _)| name == "content-length");
+        if answer.status != 204 && !has_length {
             head.push_str(&format!("content-length: {}\r\n", answer.body.len()));
         }
         head.push_str("\r\n");
@@ -212,6 +213,9 @@ fn serve(
             bytes.extend_from_slice(&answer.body);
         }
         reader.get_mut().write_all(&bytes)?;
+        if has_length {
+            break;
+        }
     }
     Ok(())
 }

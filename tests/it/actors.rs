@@ -78,9 +78,13 @@ fn calls_and_state_are_as_the_sdks_expect() -> Result<()> {
     let failed = caller.post(&actor("method/fail"), &Value::Null)?.json();
     assert_eq!(
         failed["message"],
+        "error invoke actor method: rpc error: code = Internal desc = error invoke actor method: error from actor service: (503) closed"
+    );
+    assert_eq!(
+        shop.post(&actor("method/fail"), &Value::Null)?.json()["message"],
         "error invoke actor method: error from actor service: (503) closed"
     );
-    assert_eq!(app.bodies("/actors/Cart/caf%C3%A9%201/method/fail").len(), 3);
+    assert_eq!(app.bodies("/actors/Cart/caf%C3%A9%201/method/fail").len(), 4);
     ensure!(
         caller
             .post(&actor("method/throw"), &Value::Null)?
@@ -108,6 +112,33 @@ fn calls_and_state_are_as_the_sdks_expect() -> Result<()> {
         ),
     ] {
         assert_eq!(node.post(&format!("/v1.0/actors/{path}"), body)?.code(), code);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_response_that_ends_early_counts_only_if_it_is_whole_json() -> Result<()> {
+    let app = App::start(|it| match it.path.as_str() {
+        "/dapr/config" => Reply::json(&json!({"entities": ["Cart"]})),
+        "/actors/Cart/7/method/echo" => Reply::status(200)
+            .with("content-type", it.header("content-type").unwrap_or_default())
+            .with("content-length", "999")
+            .body(&*it.body),
+        _ => Reply::status(404),
+    })?;
+    let node = Start::sidecar("shop").app_port(app.port).ready()?;
+    for (media_type, body, is_whole) in [
+        ("application/json; charset=utf-8", r#""ok""#, true),
+        ("application/json", r#"{"cents": 12}"#, true),
+        ("application/json", r#"{"cents": 12"#, false),
+        ("application/json", "12", false),
+        ("application/json", "", false),
+        ("text/plain", "true", false),
+    ] {
+        let headers = [("content-type", media_type)];
+        let got = node.send("PUT", "/v1.0/actors/Cart/7/method/echo", &headers, body.as_bytes())?;
+        let is_unknown = got.status == 500 && got.text().contains("the method may have run");
+        assert!(if is_whole { got.text() == body } else { is_unknown }, "{body}: {}", got.text());
     }
     Ok(())
 }

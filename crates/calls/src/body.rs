@@ -83,29 +83,37 @@ pub enum CollectError {
 ///
 /// # Errors
 /// [`CollectError`] when it is longer or ends in an error.
-pub async fn collect(mut body: Body, limit: usize) -> Result<Bytes, CollectError> {
-    let too_long = || CollectError::TooLong { limit };
+pub async fn collect(body: Body, limit: usize) -> Result<Bytes, CollectError> {
+    let (content, end) = collect_partly(body, limit).await;
+    end.map(|()| content)
+}
+
+/// Like [`collect`], but also returns what has arrived before an error.
+pub async fn collect_partly(mut body: Body, limit: usize) -> (Bytes, Result<(), CollectError>) {
+    let too_long = || Err(CollectError::TooLong { limit });
     if body.size_hint().lower() > limit as u64 {
-        return Err(too_long());
+        return (Bytes::new(), too_long());
     }
     let mut first = Bytes::new();
     let mut rest = BytesMut::new();
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(CollectError::Broken)?.into_data() else { continue };
+    let end = loop {
+        let data = match body.frame().await {
+            None => break Ok(()),
+            Some(Err(error)) => break Err(CollectError::Broken(error)),
+            Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
+        };
         if data.len() > limit.saturating_sub(first.len() + rest.len()) {
-            return Err(too_long());
+            break too_long();
         }
         // Most bodies come in one frame, which is returned without a copy.
         if first.is_empty() && rest.is_empty() {
             first = data;
-        } else {
-            if !first.is_empty() {
-                rest.extend_from_slice(&std::mem::take(&mut first));
-            }
+        } else if !data.is_empty() {
+            rest.extend_from_slice(&std::mem::take(&mut first));
             rest.extend_from_slice(&data);
         }
-    }
-    Ok(if rest.is_empty() { first } else { rest.freeze() })
+    };
+    (if rest.is_empty() { first } else { rest.freeze() }, end)
 }
 
 #[cfg(test)]

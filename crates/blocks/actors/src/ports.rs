@@ -197,6 +197,9 @@ pub struct ActorError {
     /// The failure in words.
     #[prost(string, tag = "2")]
     pub text: String,
+    /// Whether it is an error of the app at another host.
+    #[prost(bool, tag = "3")]
+    pub is_remote: bool,
 }
 
 /// The kinds of [`ActorError`].
@@ -224,7 +227,7 @@ pub enum Cause {
 impl Cause {
     /// An error of this kind.
     pub fn because(self, text: impl Into<String>) -> ActorError {
-        ActorError { cause: self.into(), text: text.into() }
+        ActorError { cause: self.into(), text: text.into(), is_remote: false }
     }
 }
 

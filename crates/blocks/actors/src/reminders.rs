@@ -26,6 +26,8 @@ const DUE_AT_ONCE: Limit = Limit { rows: 64, bytes: 1 << 20 };
 const PAGE: Limit = Limit { rows: 10_000, bytes: 16 << 20 };
 /// How long the last failure of a reminder is kept.
 const FAILURE_KEPT: Duration = Duration::from_secs(86_400);
+/// A call that is later than this stands for all times up to its start. Until then each time has a call of its own.
+const MISSED_AFTER: Duration = Duration::from_secs(1);
 
 type Key = (String, String, String);
 type Step<T> = Result<T, TransactError<StoreFault>>;
@@ -50,6 +52,16 @@ pub enum Setting {
     Exists,
     /// The actor has a turn at this host, which no longer owns it.
     Replaced,
+}
+
+/// A reminder or a timer after a call that lasted from `started` to `now`; `None` if it has ended.
+pub(crate) fn after_call(
+    job: Job,
+    result: &Result<(), CallFailure>,
+    (started, now): (Wall, Wall),
+) -> Option<Job> {
+    let due = Wall(job.next_ms);
+    job.after_attempt(result, (if started.since(due) > MISSED_AFTER { started } else { due }, now))
 }
 
 fn due_key((actor_type, id, name): &Key, job: &Job) -> DueKey {
@@ -232,10 +244,10 @@ impl ActorType {
             }
             Some(Err(error)) => {
                 let result = Err(CallFailure::Failed(error.text));
-                (job.clone().after_attempt(&result, (started, now)), job.last_call(&result, now))
+                (after_call(job.clone(), &result, (started, now)), job.last_call(&result, now))
             }
             Some(Ok(reply)) if !reply.cancels => {
-                (job.clone().after_attempt(&Ok(()), (started, now)), None)
+                (after_call(job.clone(), &Ok(()), (started, now)), None)
             }
             _ => (None, None),
         };

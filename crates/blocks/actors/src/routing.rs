@@ -239,12 +239,14 @@ impl Actors {
     }
 
     async fn send(&self, member: &str, message: &Message) -> Result<Response, ActorError> {
-        let mut response = if member == self.shared.member {
-            self.serve(message).await
-        } else {
+        let is_remote = member != self.shared.member;
+        let mut response = if is_remote {
             self.peers.send(member, message).await?
+        } else {
+            self.serve(message).await
         };
-        response.error.take().map_or(Ok(response), Err)
+        let Some(error) = response.error.take() else { return Ok(response) };
+        Err(ActorError { is_remote: is_remote && error.cause() == Cause::Failed, ..error })
     }
 
     /// The owners as read lately, and not before `since`. Callers that come together share a read.

@@ -14,7 +14,10 @@ use outrigger_server::problems::Apps;
 use outrigger_sim::SimWorld;
 use outrigger_work::LEASE;
 use std::{
-    sync::{Arc, Mutex, Weak},
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
@@ -43,6 +46,7 @@ struct Shop {
     own: Weak<Self>,
     actors: Actors,
     seen: Mutex<Vec<String>>,
+    has_ended: AtomicBool,
 }
 
 impl App for Shop {
@@ -67,8 +71,12 @@ impl App for Shop {
                         .call(CART, Call { chain: chain.to_owned(), ..call(name) })
                         .await;
                 }
-                "deactivate" if id == "fatal" => return Err(Cause::Unanswered.because("reset")),
+                "deactivate" if id == "fatal" => {
+                    self.has_ended.store(true, Relaxed);
+                    return Err(Cause::Unanswered.because("reset"));
+                }
                 "deactivate" if id == "stuck" => self.pass(70).await,
+                "deactivate" if id == "hung" => self.pass(9_999).await,
                 "nest" => {
                     self.pass(3).await;
                     return self.actors.call(("Cart", "other"), call("0")).await;
@@ -83,7 +91,7 @@ impl App for Shop {
     }
 
     fn has_ended(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { true })
+        Box::pin(async { self.has_ended.load(Relaxed) })
     }
 }
 
@@ -98,7 +106,12 @@ impl Shop {
             space.cloned().unwrap_or_else(|| Space::new(Memory::new(Arc::clone(&world)), world));
         let member = format!("{} shop", space.world().random());
         let actors = Actors::new(space, ("", "shop"), (member, Arc::new(Alone)), LEASE);
-        Arc::new_cyclic(|own| Self { own: own.clone(), actors, seen: Mutex::default() })
+        Arc::new_cyclic(|own| Self {
+            own: own.clone(),
+            actors,
+            seen: Mutex::default(),
+            has_ended: false.into(),
+        })
     }
 
     fn host(&self, settings: TypeSettings) -> CancellationToken {
@@ -359,6 +372,25 @@ async fn reminders_are_retried_cancelled_and_renewed_and_their_failures_are_name
 }
 
 #[tokio::test(start_paused = true)]
+async fn times_count_as_one_only_if_they_are_over_a_second_late() {
+    // The times are at 10.0, 10.3, 10.6 and 10.9 seconds, and a call has the actor until `free`.
+    for (free, calls) in [("2", 4), ("3", 1)] {
+        let shop = Shop::started(TypeSettings::default());
+        shop.ask("0").await.unwrap();
+        let job = shop.job(Some("@every 300ms"));
+        let job = Job { ends_ms: job.next_ms + 1_199, ..job };
+        shop.actors.set_reminder(CART, "remind", Some(&job), true).await.unwrap();
+        let timer = Timer { name: "tick".to_owned(), job: Some(job), ..Timer::default() };
+        shop.actors.set_timer(CART, timer).await.unwrap();
+        shop.actors.shared.world().sleep(Duration::from_millis(8_950)).await;
+        shop.ask(free).await.unwrap();
+        shop.pass(5).await;
+        let seen = shop.seen();
+        assert_eq!(["remind", "tick"].map(|it| seen.matches(it).count()), [calls; 2], "{seen}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_type_that_no_app_hosts_is_refused_soon() {
     let shop = Shop::new(None);
     let (start, error) =
@@ -395,4 +427,14 @@ async fn a_slow_deactivation_is_waited_for_and_not_repeated() {
         (true, 70)
     );
     assert_eq!(shop.seen(), "0 deactivate 0");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deactivation_that_hangs_is_given_up_after_ten_minutes_and_tried_again() {
+    let shop = Shop::started(TypeSettings { idle: 5 * SECOND, ..TypeSettings::default() });
+    shop.actors.call(("Cart", "hung"), call("0")).await.unwrap();
+    shop.pass(600).await;
+    assert_eq!(shop.seen(), "0 deactivate");
+    shop.pass(30).await;
+    assert_eq!(shop.seen(), "outrigger-activate deactivate");
 }

@@ -2,6 +2,7 @@
 
 use crate::{
     ports::{ActorError, Cause, Request, Timer},
+    reminders::after_call,
     table::ActorType,
     tenure::Tenure,
     turn::Wait,
@@ -84,6 +85,6 @@ impl ActorType {
                 Err(CallFailure::Final(error.text))
             }
         };
-        job.after_attempt(&result, (started, self.world().wall()))
+        after_call(job, &result, (started, self.world().wall()))
     }
 }

@@ -61,6 +61,7 @@ async fn invoke(
         headers,
         body: sent.data,
         deadline: x.named_deadline,
+        is_http: false,
     };
     let reply =
         operation::call(&x.host, &x.trace, (&sent.actor_type, &sent.actor_id), call).await?;

@@ -89,6 +89,7 @@ async fn invoke(
         headers,
         body,
         deadline: x.named_deadline,
+        is_http: true,
     };
     let reply = operation::call(x.host, x.trace, (&actor_type, &id), sent).await?;
     let mut headers = to_headers(&reply.headers);

@@ -14,7 +14,10 @@ use super::{
 };
 use crate::{ActorError, App, Cause, Reply, Request, TypeSettings, metrics, turn::NO_METHOD};
 use bytes::Bytes;
-use http::{HeaderValue, Method, StatusCode, header::CONTENT_TYPE};
+use http::{
+    HeaderMap, HeaderValue, Method, StatusCode,
+    header::{CONTENT_LENGTH, CONTENT_TYPE},
+};
 use outrigger_calls::{AppChannel, Body, CallError, Health, SentOnce, Timeouts, body};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, within};
 use outrigger_resources::spellings::{duration, url};
@@ -286,8 +289,10 @@ impl HttpApp {
             cause.because(error.to_string())
         });
         let (head, content) = response?.into_parts();
-        let body = match body::collect(content, host.settings.max_body_bytes).await {
-            Ok(body) => body,
+        let (body, end) = body::collect_partly(content, host.settings.max_body_bytes).await;
+        let body = match end {
+            Ok(()) => body,
+            Err(body::CollectError::Broken(_)) if is_whole_json(&head.headers, &body) => body,
             Err(error @ body::CollectError::Broken(_)) => {
                 return Err(Cause::Unanswered.because(error.to_string()));
             }
@@ -316,6 +321,16 @@ impl HttpApp {
             }
         }
     }
+}
+
+/// Whether a response that has ended before its `Content-Length` can lack nothing, so that only that header is wrong. A number could
+/// lack digits.
+fn is_whole_json(headers: &HeaderMap, body: &[u8]) -> bool {
+    let media_type = headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok()?.split(';').next());
+    media_type.is_some_and(|it| it.trim().eq_ignore_ascii_case(names::JSON))
+        && headers.contains_key(CONTENT_LENGTH)
+        && !body.last().is_some_and(u8::is_ascii_digit)
+        && serde_json::from_slice::<&RawValue>(body).is_ok()
 }
 
 /// The request for the actor at `path`.

@@ -138,6 +138,7 @@ pub(super) struct Invocation<'a> {
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
     pub(super) deadline: Option<Deadline>,
+    pub(super) is_http: bool,
 }
 
 pub(super) async fn call(
@@ -204,20 +205,24 @@ pub(super) async fn call(
             Box::pin(running).await.map_err(|gave_up| failed(&gave_up))?
         }
     };
-    result.map_err(of_call)
+    result.map_err(|error| of_call(error, sent.is_http))
 }
 
 fn failed(why: &dyn std::fmt::Display) -> Fault {
     Fault::new(&codes::INVOKE, format!("error invoke actor method: {why}"))
 }
 
-fn of_call(error: ActorError) -> Fault {
+fn of_call(error: ActorError, is_http: bool) -> Fault {
     match error.cause() {
         Cause::TooDeep => Fault::new(&codes::STACK_DEPTH, error.text),
         Cause::Full => failed(&error)
             .status(StatusCode::SERVICE_UNAVAILABLE, Code::ResourceExhausted)
             .retry_after(Duration::from_secs(1)),
         Cause::Unanswered => failed(&format!("{error}; the method may have run")),
+        // Dapr's text, which shows the gRPC call between its runtimes.
+        _ if error.is_remote && is_http => {
+            failed(&format!("rpc error: code = Internal desc = {}", failed(&error).message()))
+        }
         _ => failed(&error),
     }
 }
