@@ -55,6 +55,7 @@ pub(crate) struct Reconciler {
     app: App,
     /// Whether there has been a reason to ask the app for its subscriptions.
     has_to_ask: bool,
+    has_had_broker: bool,
     serving: BTreeMap<Key, ActiveSubscription>,
     leaving: FuturesUnordered<BoxFuture<'static, Left>>,
     /// The leaving subscriptions whose successors wait for them.
@@ -112,6 +113,7 @@ impl Reconciler {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self {
             has_to_ask: shared.target.ask_without_broker || !shared.target.ask_for_subscriptions,
+            has_had_broker: false,
             shared,
             app: App::default(),
             serving: BTreeMap::new(),
@@ -174,8 +176,11 @@ impl Reconciler {
             self.list(&merge(&desired.declared, &[]), "");
             return true;
         };
-        self.has_to_ask |=
-            !desired.declared.is_empty() || !desired.components.of::<PubsubComponent>().is_empty();
+        if !self.has_had_broker && !desired.components.of::<PubsubComponent>().is_empty() {
+            // An app may have got its subscriptions together with its first broker, so it is asked as if it had recovered.
+            (self.has_had_broker, self.app.was_healthy) = (true, false);
+        }
+        self.has_to_ask |= self.has_had_broker || !desired.declared.is_empty();
         self.ask_when_ready(&channel, healthy);
         let Some(programmatic) = &self.app.programmatic else {
             self.list(

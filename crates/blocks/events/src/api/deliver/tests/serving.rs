@@ -144,6 +144,8 @@ async fn discovery_can_wait_for_a_broker_or_a_gateway() {
         };
         fixture.soon(known).await;
         assert_eq!((has_route(), asked.load(Ordering::SeqCst)), (Some(true), 1));
+        fixture.soon(subscriptions.start(Vec::new(), fixture.components(), None)).await;
+        assert_eq!(asked.load(Ordering::SeqCst), if gets_broker { 1 } else { 2 });
     }
 }
 
