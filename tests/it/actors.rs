@@ -124,6 +124,7 @@ fn a_response_that_ends_early_counts_only_if_it_is_whole_json() -> Result<()> {
             .with("content-type", it.header("content-type").unwrap_or_default())
             .with("content-length", "999")
             .body(&*it.body),
+        "/actors/Cart/8/method/remind/r" => Reply::status(200).with("content-length", "5"),
         _ => Reply::status(404),
     })?;
     let node = Start::sidecar("shop").app_port(app.port).ready()?;
@@ -140,6 +141,10 @@ fn a_response_that_ends_early_counts_only_if_it_is_whole_json() -> Result<()> {
         let is_unknown = got.status == 500 && got.text().contains("the method may have run");
         assert!(if is_whole { got.text() == body } else { is_unknown }, "{body}: {}", got.text());
     }
+    let reminder = "/v1.0/actors/Cart/8/reminders/r";
+    node.post(reminder, &json!({}))?;
+    eventually("its end", || node.get(reminder).ok().filter(|it| it.status == 404));
+    assert_eq!(app.bodies("/actors/Cart/8/method/remind/r").len(), 1);
     Ok(())
 }
 

@@ -26,7 +26,7 @@ const DUE_AT_ONCE: Limit = Limit { rows: 64, bytes: 1 << 20 };
 const PAGE: Limit = Limit { rows: 10_000, bytes: 16 << 20 };
 /// How long the last failure of a reminder is kept.
 const FAILURE_KEPT: Duration = Duration::from_secs(86_400);
-/// A call that is later than this stands for all times up to its start. Until then each time has a call of its own.
+/// A call that is later than this, or fails, stands for all times up to its start. Otherwise each time has a call of its own.
 const MISSED_AFTER: Duration = Duration::from_secs(1);
 
 type Key = (String, String, String);
@@ -61,7 +61,8 @@ pub(crate) fn after_call(
     (started, now): (Wall, Wall),
 ) -> Option<Job> {
     let due = Wall(job.next_ms);
-    job.after_attempt(result, (if started.since(due) > MISSED_AFTER { started } else { due }, now))
+    let makes_up = result.is_ok() && started.since(due) <= MISSED_AFTER;
+    job.after_attempt(result, (if makes_up { due } else { started }, now))
 }
 
 fn due_key((actor_type, id, name): &Key, job: &Job) -> DueKey {

@@ -77,6 +77,9 @@ impl App for Shop {
                 }
                 "deactivate" if id == "stuck" => self.pass(70).await,
                 "deactivate" if id == "hung" => self.pass(9_999).await,
+                "outrigger-activate" if id == "curt" => {
+                    return Err(Cause::Unanswered.because("reset"));
+                }
                 "nest" => {
                     self.pass(3).await;
                     return self.actors.call(("Cart", "other"), call("0")).await;
@@ -437,4 +440,23 @@ async fn a_deactivation_that_hangs_is_given_up_after_ten_minutes_and_tried_again
     assert_eq!(shop.seen(), "0 deactivate");
     shop.pass(30).await;
     assert_eq!(shop.seen(), "outrigger-activate deactivate");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_app_that_closes_the_connection_for_unknown_methods_keeps_its_actors() {
+    let (shop, curt) = (Shop::started(TypeSettings::default()), ("Cart", "curt"));
+    shop.actors.call(curt, call("crash")).await.unwrap_err();
+    shop.actors.call(curt, call("0")).await.unwrap();
+    assert_eq!(shop.seen(), "crash outrigger-activate outrigger-activate deactivate 0");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reminder_that_fails_does_not_make_up_for_times() {
+    let shop = Shop::started(TypeSettings::default());
+    let job = shop.job(Some("@every 100ms"));
+    let job = Job { ends_ms: job.next_ms + 1_150, ..job };
+    shop.actors.set_reminder(CART, "fail", Some(&job), true).await.unwrap();
+    shop.pass(20).await;
+    // The first time, its retry, one call for the times until then, and the last time.
+    assert_eq!(shop.seen(), "fail fail fail fail");
 }

@@ -306,16 +306,10 @@ impl Turn {
         }
     }
 
-    async fn reset(&self, is_moving: bool) -> Result<(), ActorError> {
+    /// Makes a request that belongs to a deactivation. An error of the app still shows that it has handled the request.
+    async fn ask_for_reset(&self, request: Request<'_>) -> Result<(), ActorError> {
         let (world, r#type, id) = (self.shared().world(), &self.visit.of.name, &*self.visit.id);
-        // An error of the app still shows that it has handled the request.
-        let ask = async |request| match within(
-            world,
-            Deadline::after(world, ABANDONED_FOR),
-            self.ask(request),
-        )
-        .await
-        {
+        match within(world, Deadline::after(world, ABANDONED_FOR), self.ask(request)).await {
             Ok(Err(error)) if error.cause() != Cause::Failed => Err(error),
             Ok(_) => Ok(()),
             Err(elapsed) => {
@@ -326,19 +320,33 @@ impl Turn {
                 );
                 Err(Cause::Unanswered.because(elapsed.to_string()))
             }
-        };
-        let (probe, mut result) =
-            (Call { method: NO_METHOD.to_owned(), ..Call::default() }, Ok(()));
-        if !self.is_confirmed() {
-            // An activation hook may write.
-            self.visit.with(|actor| {
-                (actor.is_stale, actor.tenure) = (true, Some(Arc::clone(&self.tenure)))
-            });
-            result = ask(Request::Method(&probe)).await;
         }
+    }
+
+    /// Calls a method that the actor lacks, so that the app has the actor.
+    async fn probe(&self) -> Result<(), ActorError> {
+        // An activation hook may write.
+        self.visit
+            .with(|actor| (actor.is_stale, actor.tenure) = (true, Some(Arc::clone(&self.tenure))));
+        let call = Call { method: NO_METHOD.to_owned(), ..Call::default() };
+        // Some apps close the connection for such a method. Once may be a restart.
+        for _ in 0..2 {
+            match self.ask_for_reset(Request::Method(&call)).await {
+                Err(error)
+                    if error.cause() == Cause::Unanswered
+                        && !self.tenure.hosting.app.has_ended().await => {}
+                result => return result,
+            }
+        }
+        Ok(())
+    }
+
+    async fn reset(&self, is_moving: bool) -> Result<(), ActorError> {
+        let (r#type, id) = (&self.visit.of.name, &*self.visit.id);
+        let mut result = if self.is_confirmed() { Ok(()) } else { self.probe().await };
         self.visit.with(|actor| actor.tenure = None);
         if result.is_ok() {
-            result = ask(Request::Deactivate { is_moving }).await;
+            result = self.ask_for_reset(Request::Deactivate { is_moving }).await;
         }
         // The SDKs make up such a name for a timer that has none, so an activation hook would set it a second time.
         let unnamed = format!("{id}_Timer_");

@@ -292,7 +292,7 @@ impl HttpApp {
         let (body, end) = body::collect_partly(content, host.settings.max_body_bytes).await;
         let body = match end {
             Ok(()) => body,
-            Err(body::CollectError::Broken(_)) if is_whole_json(&head.headers, &body) => body,
+            Err(body::CollectError::Broken(_)) if is_whole(request, &head.headers, &body) => body,
             Err(error @ body::CollectError::Broken(_)) => {
                 return Err(Cause::Unanswered.because(error.to_string()));
             }
@@ -323,14 +323,14 @@ impl HttpApp {
     }
 }
 
-/// Whether a response that has ended before its `Content-Length` can lack nothing, so that only that header is wrong. A number could
-/// lack digits.
-fn is_whole_json(headers: &HeaderMap, body: &[u8]) -> bool {
+/// Whether a response that has ended before its `Content-Length` lacks nothing that is needed. Only that of a method has a result, which
+/// is whole if it is a JSON value. A number could lack digits.
+fn is_whole(request: Request<'_>, headers: &HeaderMap, body: &[u8]) -> bool {
     let media_type = headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok()?.split(';').next());
-    media_type.is_some_and(|it| it.trim().eq_ignore_ascii_case(names::JSON))
-        && headers.contains_key(CONTENT_LENGTH)
+    let is_value = media_type.is_some_and(|it| it.trim().eq_ignore_ascii_case(names::JSON))
         && !body.last().is_some_and(u8::is_ascii_digit)
-        && serde_json::from_slice::<&RawValue>(body).is_ok()
+        && serde_json::from_slice::<&RawValue>(body).is_ok();
+    headers.contains_key(CONTENT_LENGTH) && (is_value || !matches!(request, Request::Method(_)))
 }
 
 /// The request for the actor at `path`.
