@@ -4,7 +4,7 @@
 //! |---|---|
 //! | format, tidy | debates about style, drift of the structure |
 //! | dependencies | a licence or source that is not allowed, a second version of a crate |
-//! | lints, tests of the crates | footguns named in `clippy.toml`; regressions, at the lowest level that can fail |
+//! | lints, tests of the crates | footguns named in `clippy.toml`, and those that Ruff finds in Python; regressions, at the lowest level that can fail |
 //! | doc tests | examples that do not compile, dead links in the documentation |
 //! | generated pages | a stale reference |
 //! | end to end, examples | a promise to a real client that does not hold |
@@ -59,6 +59,9 @@ pub(crate) fn run(size: Size) -> Result<()> {
     step("format", || shell::run(&mut shell::cargo(&["fmt", "--all", "--check"])))?;
     step("tidy", tidy::run)?;
     step("dependencies", deny::run)?;
+    step("lints of Python", || {
+        shell::run(&mut shell::command(&tools::ruff()?, &["check", "--no-cache"]))
+    })?;
     let tally = match size {
         Size::Fast => crates_only()?,
         Size::Usual | Size::Long => {

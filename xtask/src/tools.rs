@@ -56,6 +56,7 @@ pub(crate) fn install() -> Result<()> {
     conda("kubernetes", &["kubernetes-server=1.34.3", "etcd=3.4.16"])?;
     conda("helm", &["kubernetes-helm=4.2.0"])?;
     cargo_deny()?;
+    ruff()?;
     shell::say("    tools: everything the tests need is here");
     Ok(())
 }
@@ -69,6 +70,12 @@ pub(crate) fn cargo_deny() -> Result<String> {
     fs::create_dir_all(TOOLS)?;
     conda("deny", &["cargo-deny=0.19.0"])?;
     Ok(format!("{TOOLS}/deny/bin/cargo-deny"))
+}
+
+/// Installs the linter for Python, and answers where it is.
+pub(crate) fn ruff() -> Result<String> {
+    conda("ruff", &["ruff=0.16.9"])?;
+    Ok(format!("{TOOLS}/ruff/bin/ruff"))
 }
 
 /// Installs the `llvm-profdata` of rustc's LLVM version, and answers where it is.
