@@ -177,6 +177,21 @@ fn an_app_that_restarts_unseen_is_asked_for_its_types() -> Result<()> {
 }
 
 #[test]
+fn an_app_whose_first_list_of_types_is_cut_is_asked_again() -> Result<()> {
+    let was_asked = AtomicBool::new(false);
+    let app = App::start(move |it| match it.path.as_str() {
+        "/dapr/config" if !was_asked.swap(true, Ordering::Relaxed) => {
+            Reply::status(200).with("content-length", "99").body("{")
+        }
+        "/dapr/config" => Reply::json(&json!({"entities": ["Cart"]})),
+        path => Reply::status(if path.starts_with("/actors/") { 200 } else { 404 }),
+    })?;
+    let node = Start::sidecar("shop").app_port(app.port).ready()?;
+    assert_eq!(node.post("/v1.0/actors/Cart/7/method/m", &json!(1))?.status, 200);
+    Ok(())
+}
+
+#[test]
 fn an_actor_is_deactivated_after_a_save_that_cannot_be_read() -> Result<()> {
     let data = Folder::new("actors")?;
     let (shop, app) = host(Start::sidecar("shop"), data.path())?;

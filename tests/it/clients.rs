@@ -261,6 +261,14 @@ fn python_actors() -> Result<()> {
 }
 
 #[test]
+fn python_actors_over_a_stream() -> Result<()> {
+    let (python, app) =
+        (tools::python()?, tools::root().join("tests/apps/python/actor_stream_app.py"));
+    let checks = ["stream.state", "stream.reminder", "stream.large_messages"];
+    run("python-actor-stream", "grpc", &[python.as_os_str(), app.as_os_str()], &checks)
+}
+
+#[test]
 fn go_actors() -> Result<()> {
     run(
         "go-actors",

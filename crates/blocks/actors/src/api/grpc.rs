@@ -37,7 +37,9 @@ pub(crate) static RPCS: &[Rpc] = &[
     }),
     rpc("RegisterActorTimer", "actors", |x, request| x.unary(request, add_timer)),
     rpc("UnregisterActorTimer", "actors", |x, request| x.unary(request, delete_timer)),
-    rpc("SubscribeActorEventsAlpha1", "actors", |x, request| x.both_streaming(request, subscribe)),
+    // A message over the limit ends the stream, and with it the turns of all actors. So a large result is refused only once it is read.
+    rpc("SubscribeActorEventsAlpha1", "actors", |x, request| x.both_streaming(request, subscribe))
+        .of_many(),
 ];
 
 async fn invoke(

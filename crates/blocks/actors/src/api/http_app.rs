@@ -8,7 +8,7 @@
 
 use super::{
     CHAIN_HEADER,
-    operation::{from_headers, to_headers},
+    operation::{from_headers, result_too_large, to_headers},
     service::Types,
     times,
 };
@@ -216,10 +216,14 @@ impl HttpApp {
             let request =
                 http::Request::get("/dapr/config").body(body::empty()).unwrap_or_default();
             let (head, content) = self.channel.probe(request, due).await?.into_parts();
-            Ok((
-                head.status,
-                body::collect(content, host.settings.max_body_bytes).await.unwrap_or_default(),
-            ))
+            match body::collect(content, host.settings.max_body_bytes).await {
+                Err(body::CollectError::Broken(source)) => Err(CallError::Broken {
+                    target: host.app_id.to_string(),
+                    nothing_sent: false,
+                    source,
+                }),
+                content => Ok((head.status, content.unwrap_or_default())),
+            }
         };
         within(&*host.world, due, asking).await.ok()
     }
@@ -296,12 +300,7 @@ impl HttpApp {
             Err(error @ body::CollectError::Broken(_)) => {
                 return Err(Cause::Unanswered.because(error.to_string()));
             }
-            Err(error) if matches!(request, Request::Method(_)) => {
-                let why = format!(
-                    "the response of the actor cannot be passed on: {error}; raise --max-body-size"
-                );
-                return Err(Cause::Failed.because(why));
-            }
+            Err(_) if matches!(request, Request::Method(_)) => return Err(result_too_large(host)),
             Err(_) => Bytes::new(),
         };
         let cancels = head.headers.contains_key("x-daprremindercancel");

@@ -208,6 +208,12 @@ pub(super) async fn call(
     result.map_err(|error| of_call(error, sent.is_http))
 }
 
+pub(super) fn result_too_large(host: &Host) -> ActorError {
+    let limit = host.settings.max_body_bytes;
+    Cause::Failed
+        .because(format!("the result of the actor has over {limit} bytes; raise --max-body-size"))
+}
+
 fn failed(why: &dyn std::fmt::Display) -> Fault {
     Fault::new(&codes::INVOKE, format!("error invoke actor method: {why}"))
 }

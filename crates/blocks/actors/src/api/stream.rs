@@ -3,11 +3,11 @@
 use super::{
     ERROR_HEADER,
     http_app::{DEPTH, machine},
-    operation::find,
+    operation::{find, result_too_large},
     service::{Service, Types},
 };
 use crate::{ActorError, App, Cause, Header, Reply, Request, TypeSettings, locked, metrics};
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, TryFutureExt};
 use outrigger_jobs::Job;
 use outrigger_kernel::{BoxFuture, within};
 use outrigger_proto::runtime::v1::{
@@ -34,6 +34,8 @@ use tonic::{Code, Status, Streaming};
 const QUEUED_MAX: usize = 64;
 /// For how long the SDKs let their handlers go on once they have closed the stream.
 const HANDLERS_GRACE: Duration = Duration::from_secs(5);
+/// The largest message that gRPC clients take by default. They end their stream for a larger one.
+const CLIENT_MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The most streams of one app.
 const STREAMS_MAX: usize = 64;
 
@@ -133,7 +135,11 @@ impl StreamApp {
         mut incoming: Streaming<pb::SubscribeActorEventsRequestAlpha1>,
         service: Arc<Service>,
     ) {
-        while let Some(Ok(Some(message))) = self.ended.run_until_cancelled(incoming.message()).await
+        let warn = |error: &Status| {
+            tracing::warn!(error = error.message(), "the app's stream for actors has broken")
+        };
+        while let Some(Ok(Some(message))) =
+            self.ended.run_until_cancelled(incoming.message().inspect_err(warn)).await
         {
             let Some(answer) = message.request_type else { continue };
             let id = match &answer {
@@ -152,22 +158,31 @@ impl StreamApp {
 
     async fn send(
         &self,
-        id: String,
+        host: &Host,
         actor: (&str, &str),
         request: Request<'_>,
         chain: &str,
     ) -> Result<Reply, ActorError> {
+        let id = fresh_id(&*host.world);
+        let message = message(id.clone(), actor, request, chain);
+        let limit = host.settings.max_body_bytes.max(CLIENT_MESSAGE_BYTES_MAX);
+        if message.encoded_len() > limit {
+            return Err(Cause::Failed.because(format!(
+                "the request has over {limit} bytes with its headers, and was not sent; raise --max-body-size and the app's limit for gRPC messages"
+            )));
+        }
+
         let (sender, answer) = oneshot::channel();
         locked(&self.open).insert(id.clone(), sender);
-        let _open = Open(self, id.clone());
-        let sent = self
-            .ended
-            .run_until_cancelled(self.outgoing.send(message(id, actor, request, chain)))
-            .await;
+        let _open = Open(self, id);
+        let sent = self.ended.run_until_cancelled(self.outgoing.send(message)).await;
         sent.and_then(Result::ok)
             .ok_or_else(|| Cause::Moved.because("the app's stream has ended"))?;
         match self.ended.run_until_cancelled(answer).await.and_then(Result::ok) {
             None => Err(Cause::Unanswered.because("the app's stream has ended before its answer")),
+            Some(FromApp::InvokeResponse(it)) if it.data.len() > host.settings.max_body_bytes => {
+                Err(result_too_large(host))
+            }
             Some(FromApp::InvokeResponse(mut it)) => {
                 it.metadata.extend(it.error.then(|| (ERROR_HEADER.to_owned(), "true".to_owned())));
                 let headers = it.metadata.into_iter().map(|(name, value)| Header {
@@ -262,7 +277,7 @@ impl App for StreamApp {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
             super::store::admit(&host, actor, request).await?;
-            let result = self.send(fresh_id(&*host.world), actor, request, chain).await;
+            let result = self.send(&host, actor, request, chain).await;
             if result.as_ref().is_err_and(|error| error.cause() == Cause::Unanswered) {
                 host.world.sleep(HANDLERS_GRACE).await;
             }
