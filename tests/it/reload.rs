@@ -214,3 +214,14 @@ fn an_entry_of_the_apps_subscriptions_that_cannot_be_used_is_a_problem() -> Resu
     until_problems(&node, &["subscription-failing"]);
     Ok(())
 }
+
+#[test]
+fn a_default_component_does_not_replace_one_whose_file_is_gone() -> Result<()> {
+    let store = outrigger_tests::components::component("statestore", "state.in-memory", "v1", &[]);
+    let node = Start::sidecar("shop").resource("store.yaml", &store).ready()?;
+    node.post("/v1.0/state/statestore", &json!([{"key": "k", "value": 1}]))?;
+    node.home.write("resources/store.yaml", "# gone")?;
+    eventually("the refusal", || node.log().contains("replaced by the default one").then_some(()));
+    assert_eq!(node.get("/v1.0/state/statestore/k")?.text(), "1");
+    Ok(())
+}

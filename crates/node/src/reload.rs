@@ -8,7 +8,7 @@ use super::{
     Node, Notice, Sidecar, components, resolution::Resolution, resources::Loaded, sidecar,
 };
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
-use outrigger_command::failure::Failure;
+use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::World;
 use outrigger_resources::{Body, Configuration, Resource, type_catalog};
 use outrigger_server::problems::{self, ListedProblem, Reported, Severity};
@@ -34,6 +34,8 @@ struct Applied {
     sidecar: Arc<Sidecar>,
     loaded: Arc<Loaded>,
     configuration: Configuration,
+    /// The names of all components that its files have had.
+    declared: BTreeSet<String>,
     /// Sockets of pluggable components for types that nothing served.
     sockets: BTreeMap<String, (PathBuf, u64)>,
     /// The last error, so that it is logged only once, and its entry in the list of problems.
@@ -93,6 +95,7 @@ fn snapshot(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {
         sidecar: Arc::clone(sidecar),
         loaded: node.resources.read(&settings.resources),
         configuration: Configuration::clone(&sidecar.host().configuration.load()),
+        declared: BTreeSet::new(),
         sockets: sockets(node, sidecar),
         last_error: None,
     }
@@ -215,6 +218,13 @@ async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Fai
     let settings = known.sidecar.settings();
     let loaded = node.resources.read(&settings.resources);
     loaded.check()?;
+    known.declared.extend(known.loaded.component_names(false).map(str::to_owned));
+    // A file is often away for a moment during a deployment. Writes must not go to another store meanwhile.
+    if let Some(name) = loaded.component_names(true).find(|name| known.declared.contains(*name)) {
+        let what = format!("the component {name} would be replaced by the default one");
+        let help = "put its file back, or restart the runtime to use the default components";
+        return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
+    }
     let (configuration, issues) = sidecar::configuration(node, settings)?;
     let mut changes = difference(&known.loaded.resources, &loaded.resources);
     if configuration != known.configuration {

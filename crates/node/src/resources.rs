@@ -144,6 +144,14 @@ pub(super) fn is_default(component: &Component) -> bool {
 }
 
 impl Loaded {
+    /// The names of the default components, or of the others.
+    pub(super) fn component_names(&self, defaults: bool) -> impl Iterator<Item = &str> {
+        self.resources.iter().filter_map(move |one| match &one.body {
+            Body::Component(it) if is_default(it) == defaults => Some(&*it.head.name),
+            _ => None,
+        })
+    }
+
     /// Checks the issues for errors.
     ///
     /// # Errors

@@ -1,8 +1,7 @@
 //! The encryption keys of a state store, from its component.
 
 use super::{Builder, backend::Backend};
-use crate::resources::is_default;
-use outrigger_command::failure::{Exit, Failure};
+use outrigger_command::failure::Failure;
 use outrigger_resources::{Component, Settings, ValueSource};
 use outrigger_state::{Encryption, EncryptionKey, api::StateComponent};
 
@@ -27,14 +26,6 @@ impl Builder<'_> {
         let name = &component.head.name;
         let before = self.previous.and_then(|previous| previous.of::<StateComponent>().get(name));
         let was_encrypted = before.is_some_and(|store| store.encryption.primary.is_some());
-        if was_encrypted && is_default(component) {
-            let what = format!(
-                "the encrypted store {name} would be replaced by the default one, which has no key"
-            );
-            let help =
-                "put its component back, or restart the runtime to use the default components";
-            return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
-        }
         let has_entry = component.entry(KEY_SETTINGS[0]).is_some();
         if was_encrypted && !has_entry && secondary.is_none() {
             self.notices.push(format!(
