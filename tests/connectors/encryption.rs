@@ -85,3 +85,47 @@ fn reencrypt_fails_while_an_event_of_the_outbox_needs_the_old_key() -> Result<()
     ensure!(saved.status == 204, "nor does a key that an operator has edited: {saved:?}");
     Ok(())
 }
+
+#[test]
+fn the_state_of_actors_in_a_namespace_is_copied_and_encrypted_anew() -> Result<()> {
+    let (server, key) = (Redis::start(&[])?, "sealed||Cart||7||n");
+    let components = |keys: &str| {
+        format!(
+            "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: a}}\n\
+             spec: {{type: state.redis, version: v1, metadata: [{{name: redisHost, value: '{}'}}]}}\n---\n\
+             apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: statestore}}\n\
+             spec: {{type: state.outrigger, version: v1, metadata: [{{name: keyPrefix, value: name}}, {keys}]}}\n",
+            server.address()
+        )
+    };
+    let variables = [("OLD", KEY), ("NEW", &KEY.replace('0', "f")), ("NAMESPACE", "shop-eu")];
+    let start = variables
+        .iter()
+        .fold(Start::sidecar("sealed"), |it, (name, value)| it.environment(name, value));
+    let node = start
+        .resource("a.yaml", &components("{name: primaryEncryptionKey, envRef: OLD}"))
+        .ready()?;
+    let both =
+        "{name: primaryEncryptionKey, envRef: NEW}, {name: secondaryEncryptionKey, envRef: OLD}";
+    node.home.write("next/a.yaml", &components(both))?;
+    let run = |words: &str, folder: &str| {
+        let mut command = Command::new(tools::binary()?);
+        command.arg("state").args(words.split(' ')).args([
+            "--app-id",
+            "sealed",
+            "--resources-path",
+        ]);
+        command.arg(node.home.join(folder)).arg("--data-dir").arg(&node.data);
+        let done = command.envs(variables).output()?;
+        ensure!(String::from_utf8_lossy(&done.stdout).contains("1 of 1"), "{words}: {done:?}");
+        Ok(())
+    };
+    server.cli(&["HSET", key, "data", "12", "version", "1"])?;
+    run("copy a statestore", "resources")?;
+    assert_eq!(node.get("/v1.0/actors/Cart/7/state/n")?.text(), "12");
+    run("reencrypt statestore", "next")?;
+    server.cli(&["DEL", key])?;
+    run("copy statestore a", "next")?;
+    assert_eq!(server.cli(&["HGET", key, "data"])?, "12");
+    Ok(())
+}

@@ -9,8 +9,8 @@ use super::{
 use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_keyspace::Space;
-use outrigger_resources::{Body, type_catalog::Block};
-use outrigger_state::{AnyStore, Encryption, KeyPrefix, Store, api::StateComponent};
+use outrigger_resources::{Body, spellings::switch, type_catalog::Block};
+use outrigger_state::{AnyStore, Encryption, KEY_SEPARATOR, KeyPrefix, Store, api::StateComponent};
 
 /// A state store that is open.
 pub struct OpenStateStore {
@@ -20,8 +20,21 @@ pub struct OpenStateStore {
     pub encryption: Encryption,
     /// How the keys of the app begin.
     pub prefix: String,
+    /// How the keys of its actors begin, whatever `keyPrefix` says.
+    pub actor_prefix: String,
+    /// Whether it is the store of the app's actors.
+    pub has_actors: bool,
     /// Notices for the user.
     pub notices: Vec<String>,
+}
+
+impl OpenStateStore {
+    /// The `TYPE||ID||KEY` of a key that belongs to an actor of the app.
+    #[must_use]
+    pub fn actor_key<'k>(&self, key: &'k str) -> Option<&'k str> {
+        let rest = key.strip_prefix(&self.actor_prefix)?;
+        (rest.matches(KEY_SEPARATOR).count() >= 2 && !rest.starts_with("inbox:")).then_some(rest)
+    }
 }
 
 impl Node {
@@ -59,9 +72,16 @@ impl Node {
         if has_keys {
             return self.open_state(app, name, loaded).await;
         }
-        let store = Store::new(self.engines.space(Backend::Engine)?, name).into();
+        let store: AnyStore = Store::new(self.engines.space(Backend::Engine)?, name).into();
         let prefix = KeyPrefix::default().start(&app.id, &app.namespace, name);
-        Ok(OpenStateStore { store, encryption: Encryption::default(), prefix, notices: Vec::new() })
+        Ok(OpenStateStore {
+            actor_prefix: store.scope_prefix(&app.namespace, &app.id),
+            has_actors: actor_store(&loaded, app) == name,
+            store,
+            encryption: Encryption::default(),
+            prefix,
+            notices: Vec::new(),
+        })
     }
 
     /// The key space with the pending writes of caches, if the app's resources have a cache.
@@ -84,6 +104,7 @@ impl Node {
             let failure = Failure::new("OUTR-0001", Exit::Usage, format!("{name} is a cache"));
             return Err(failure.help("name the store behind it"));
         }
+        let has_actors = actor_store(&loaded, app) == name;
         let is_shard = loaded.resources.iter().any(|it| {
             matches!(&it.body, Body::Component(it) if components::sharded::shards_of(it).iter().any(|it| it == name))
         });
@@ -120,8 +141,25 @@ impl Node {
         };
         let (store, encryption) = (found.store.clone(), found.encryption.clone());
         let prefix = found.prefix.start(&app.id, &app.namespace, name);
-        Ok(OpenStateStore { store, encryption, prefix, notices: built.notices })
+        let actor_prefix = store.scope_prefix(&app.namespace, &app.id);
+        Ok(OpenStateStore {
+            store,
+            encryption,
+            prefix,
+            actor_prefix,
+            has_actors,
+            notices: built.notices,
+        })
     }
+}
+
+/// The name of the store that the actors of `app` use.
+fn actor_store<'a>(loaded: &'a Loaded, app: &AppSettings) -> &'a str {
+    let own = loaded.resources.iter().filter(|it| it.applies_to(&app.id, Some(&app.namespace)));
+    let marked = own.filter(|it| {
+        matches!(&it.body, Body::Component(it) if it.literal("actorStateStore").is_some_and(|it| switch(it).is_ok_and(|is_on| is_on)))
+    });
+    marked.map(|it| &*it.head().name).min().unwrap_or("statestore")
 }
 
 fn is_cache(body: &Body) -> bool {

@@ -18,6 +18,15 @@ const PAGE: usize = 1_000;
 /// The keys of an app that begin with one text, under the encryption, policy and metrics of their store.
 pub struct Scope<'a>(StateStore<'a>);
 
+impl AnyStore {
+    /// How the keys of an app's [`Scope`]s begin. Only in the embedded store do they name its namespace.
+    #[must_use]
+    pub fn scope_prefix(&self, namespace: &str, app_id: &str) -> String {
+        let namespace = if matches!(self, Self::Embedded(_)) { namespace } else { "" };
+        outrigger_server::storage_name(namespace, app_id) + KEY_SEPARATOR
+    }
+}
+
 impl<'a> Scope<'a> {
     /// The keys `APP||START...` of the store `name`, whatever its key prefix is. In an embedded store, `APP` has the namespace in front.
     ///
@@ -25,12 +34,8 @@ impl<'a> Scope<'a> {
     /// If there is no such store.
     pub fn open(host: &'a Host, trace: &'a Trace, name: &str, start: &str) -> Result<Self, Fault> {
         let mut store = find(host, trace, name)?.without_cache();
-        let app = if matches!(store.component.store, AnyStore::Embedded(_)) {
-            host.storage_name()
-        } else {
-            (*host.app_id).to_owned()
-        };
-        store.scope = Some([&app, KEY_SEPARATOR, start].concat());
+        store.scope =
+            Some(store.component.store.scope_prefix(&host.namespace, &host.app_id) + start);
         Ok(Self(store))
     }
 

@@ -17,8 +17,8 @@ use outrigger_kernel::{TokioWorld, World};
 use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
 use outrigger_resources::json::Json;
 use outrigger_state::{
-    AnyStore, Change, Concurrency, Item, Listed, Tally, api::OutboxPublisher, counter_of,
-    has_pending_write,
+    AnyStore, Change, Concurrency, Item, KEY_SEPARATOR, Listed, Tally, api::OutboxPublisher,
+    counter_of, has_pending_write,
 };
 use serde_json::json;
 use std::{
@@ -79,9 +79,15 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             world,
             counts: Counts::default(),
             counters_seen: BTreeSet::new(),
+            other_hosts: BTreeSet::new(),
         };
         copy.all().await?;
         copy.embedded_counters().await?;
+        for app in &copy.other_hosts {
+            output::note(&format!(
+                "The actors of {app} will NOT find their state in {to}. Run this again with that NAMESPACE and --app-id."
+            ));
+        }
         Ok(copy.counts)
     });
     let Counts { read, written, same, kept, bytes, waiting } = copied.await?;
@@ -171,6 +177,8 @@ struct Copy<'a> {
     prefix: String,
     counts: Counts,
     counters_seen: BTreeSet<String>,
+    /// The other apps, as `namespace/id`, whose actors will not find their keys in the target.
+    other_hosts: BTreeSet<String>,
 }
 
 impl Copy<'_> {
@@ -190,6 +198,12 @@ impl Copy<'_> {
                 Ok((self.key_in_target(key), item))
             });
             let entries = entries.collect::<Result<BTreeMap<_, _>, Failure>>()?;
+            if !matches!(self.target.store, AnyStore::Embedded(_)) {
+                let of_actors =
+                    entries.keys().filter(|key| key.matches(KEY_SEPARATOR).count() >= 3);
+                let apps = of_actors.filter_map(|key| key.split(KEY_SEPARATOR).next());
+                self.other_hosts.extend(apps.filter(|app| app.contains('/')).map(str::to_owned));
+            }
             let ids = format!("{}inbox:", self.prefix);
             if let (AnyStore::External(target), false) = (&self.target.store, has_ids)
                 && entries.keys().any(|key| key.starts_with(&ids) && target.alone(key) == key)
@@ -215,8 +229,11 @@ impl Copy<'_> {
         }
     }
 
-    /// The key of an inbox id names a shard key only in a store with shards.
+    /// The key of an actor names its namespace only in the embedded store, and that of an inbox id a shard key only in a store with shards.
     fn key_in_target(&self, key: String) -> String {
+        if let Some(rest) = self.source.actor_key(&key) {
+            return format!("{}{rest}", self.target.actor_prefix);
+        }
         match (&self.source.store, &self.target.store) {
             (_, AnyStore::External(target)) if target.alone(&key) != key => key,
             (AnyStore::External(source), _) => source.alone(&key).to_owned(),

@@ -70,20 +70,13 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             );
             return Ok((Counts { read, written }, store.prefix.clone()));
         }
-        let (mut after, mut all, mut last_report) = (None, Counts::default(), world.mono());
-        loop {
-            let (counts, next) = page(&args, &store, after.as_deref(), &*world).await?;
-            all = Counts { read: all.read + counts.read, written: all.written + counts.written };
-            if world.mono().since(last_report) >= PROGRESS_EVERY {
-                last_report = world.mono();
-                output::note(&format!("{} entries read ...", all.read));
-            }
-            after = next;
-            if after.is_none() {
-                check_outbox(name, &store).await?;
-                return Ok((all, store.prefix));
-            }
+        let mut all = Counts::default();
+        all_pages(&args, &store, Keys::OfApp, &mut all, &*world).await?;
+        if store.has_actors && !store.actor_prefix.starts_with(&store.prefix) {
+            all_pages(&args, &store, Keys::OfActors, &mut all, &*world).await?;
         }
+        check_outbox(name, &store).await?;
+        Ok((all, store.prefix))
     });
     let (Counts { read, written }, prefix) = counted.await?;
     if read == 0 && !prefix.is_empty() {
@@ -107,18 +100,51 @@ struct Counts {
     written: usize,
 }
 
+/// The keys under the app's prefix, or those of its actors, which can have another.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    OfApp,
+    OfActors,
+}
+
+/// Writes the entries with these `keys` again, and adds them to `all`.
+async fn all_pages(
+    args: &ReencryptArgs,
+    store: &OpenStateStore,
+    keys: Keys,
+    all: &mut Counts,
+    world: &dyn World,
+) -> Result<(), Failure> {
+    let (mut after, mut last_report) = (None, world.mono());
+    loop {
+        let (counts, next) = page(args, store, (keys, after.as_deref()), world).await?;
+        *all = Counts { read: all.read + counts.read, written: all.written + counts.written };
+        if world.mono().since(last_report) >= PROGRESS_EVERY {
+            last_report = world.mono();
+            output::note(&format!("{} entries read ...", all.read));
+        }
+        after = next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
 /// Writes the entries of the page that follows `after` again. Returns where the next page begins, if there is one.
 async fn page(
     args: &ReencryptArgs,
     store: &OpenStateStore,
-    after: Option<&str>,
+    (keys, after): (Keys, Option<&str>),
     world: &dyn World,
 ) -> Result<(Counts, Option<String>), Failure> {
     let name = &args.name;
+    let prefix = if keys == Keys::OfApp { &store.prefix } else { &store.actor_prefix };
     let mut written = 0;
     for _ in 0..ATTEMPTS_MAX {
-        let mut page = list(store, name, &store.prefix, after).await?;
+        let mut page = list(store, name, prefix, after).await?;
         page.entries.retain(|entry| !OutboxPublisher::owns(&entry.key));
+        // The other keys under that prefix are those of another component.
+        page.entries.retain(|entry| keys == Keys::OfApp || store.actor_key(&entry.key).is_some());
         let mut changes = Vec::new();
         for Listed { key, item } in &page.entries {
             if !store.encryption.is_current(item) {
