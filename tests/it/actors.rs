@@ -400,3 +400,25 @@ fn an_instance_hosts_nothing_until_it_has_a_store_and_warns_if_that_is_another()
     });
     Ok(())
 }
+
+#[test]
+fn commands_reach_the_actor_in_the_namespace_of_their_environment() -> Result<()> {
+    let (data, running) = (Folder::new("actors")?, Folder::new("running")?);
+    let start = |namespace| {
+        let start = Start::sidecar("shop").environment("OUTRIGGER_RUN_DIR", running.path());
+        host(start.environment("NAMESPACE", namespace), data.path())
+    };
+    let ((default, _app), _other) = (start("default")?, start("shop-eu")?);
+    add(&default, "7", 0)?;
+    for (namespace, count, is_noted) in [("shop-eu", "1", false), ("", "2", true)] {
+        let mut command = std::process::Command::new(tools::binary()?);
+        command.args(["actor", "call", "Cart", "7", "add", "--app-id", "shop"]);
+        let done = command
+            .env("OUTRIGGER_RUN_DIR", running.path())
+            .env("NAMESPACE", namespace)
+            .output()?;
+        let [printed, noted] = [&done.stdout, &done.stderr].map(|it| String::from_utf8_lossy(it));
+        assert_eq!((printed.trim(), noted.contains("using default/shop")), (count, is_noted));
+    }
+    Ok(())
+}

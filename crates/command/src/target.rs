@@ -189,20 +189,26 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
     spellings::duration(text).map_err(|error| error.to_string())
 }
 
-/// The running app called `id`, which may be `namespace/id`. Without a namespace, one of the default namespace is preferred.
+/// The running app called `id`, which may be `namespace/id`. Without a namespace, one in that of `NAMESPACE` is preferred, or in the default one.
 pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     let apps: Vec<RunningApp> = context.running_apps().collect();
     let named = || apps.iter().filter(|app| app.is_called(id));
-    let found = named().find(|app| id.contains('/') || app.is_in("default"));
-    let other = || {
-        let first = named().next()?;
-        if named().any(|app| app.namespace != first.namespace) {
-            let namespace = first.namespace.as_deref().unwrap_or_default();
-            output::note(&format!("{id} runs in several namespaces: using {namespace}/{id}"));
+    let given = context.environment.get("NAMESPACE").filter(|it| !it.is_empty());
+    let meant = named().find(|app| id.contains('/') || app.is_in(given.unwrap_or("default")));
+    let found = meant.or_else(|| named().next());
+    if let Some(app) = found.filter(|_| !id.contains('/')) {
+        let namespace = app.namespace.as_deref().filter(|it| !it.is_empty()).unwrap_or("default");
+        match given {
+            Some(given) if meant.is_none() => {
+                output::note(&format!("{id} does not run in {given}: using {namespace}/{id}"));
+            }
+            None if named().any(|other| !other.is_in(namespace)) => {
+                output::note(&format!("{id} runs in several namespaces: using {namespace}/{id}"));
+            }
+            _ => {}
         }
-        Some(first)
-    };
-    found.or_else(other).cloned().ok_or_else(|| {
+    }
+    found.cloned().ok_or_else(|| {
         let name = |app: &RunningApp| match &app.namespace {
             Some(namespace) if !app.is_in("default") => format!("{namespace}/{}", app.app_id),
             _ => app.app_id.clone(),
