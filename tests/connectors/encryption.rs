@@ -108,7 +108,7 @@ fn the_state_of_actors_in_a_namespace_is_copied_and_encrypted_anew() -> Result<(
     let both =
         "{name: primaryEncryptionKey, envRef: NEW}, {name: secondaryEncryptionKey, envRef: OLD}";
     node.home.write("next/a.yaml", &components(both))?;
-    let run = |words: &str, folder: &str| {
+    let run_in = |namespace: &str, words: &str, folder: &str| {
         let mut command = Command::new(tools::binary()?);
         command.arg("state").args(words.split(' ')).args([
             "--app-id",
@@ -116,10 +116,14 @@ fn the_state_of_actors_in_a_namespace_is_copied_and_encrypted_anew() -> Result<(
             "--resources-path",
         ]);
         command.arg(node.home.join(folder)).arg("--data-dir").arg(&node.data);
-        let done = command.envs(variables).output()?;
+        let done = command.envs(variables).env("NAMESPACE", namespace).output()?;
         ensure!(String::from_utf8_lossy(&done.stdout).contains("1 of 1"), "{words}: {done:?}");
         Ok(())
     };
+    let run = |words, folder| run_in("shop-eu", words, folder);
+    // The actor of that name in the default namespace, whose state must not take the place of the other's.
+    server.cli(&["HSET", key, "data", "99", "version", "1"])?;
+    run_in("default", "copy a statestore", "resources")?;
     server.cli(&["HSET", key, "data", "12", "version", "1"])?;
     run("copy a statestore", "resources")?;
     assert_eq!(node.get("/v1.0/actors/Cart/7/state/n")?.text(), "12");

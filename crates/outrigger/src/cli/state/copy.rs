@@ -79,15 +79,11 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             world,
             counts: Counts::default(),
             counters_seen: BTreeSet::new(),
-            other_hosts: BTreeSet::new(),
+            actor_notes: BTreeSet::new(),
         };
         copy.all().await?;
         copy.embedded_counters().await?;
-        for app in &copy.other_hosts {
-            output::note(&format!(
-                "The actors of {app} will NOT find their state in {to}. Run this again with that NAMESPACE and --app-id."
-            ));
-        }
+        copy.actor_notes.iter().for_each(|note| output::note(note));
         Ok(copy.counts)
     });
     let Counts { read, written, same, kept, bytes, waiting } = copied.await?;
@@ -177,8 +173,8 @@ struct Copy<'a> {
     prefix: String,
     counts: Counts,
     counters_seen: BTreeSet<String>,
-    /// The other apps, as `namespace/id`, whose actors will not find their keys in the target.
-    other_hosts: BTreeSet<String>,
+    /// What the user is told about the keys of actors.
+    actor_notes: BTreeSet<String>,
 }
 
 impl Copy<'_> {
@@ -193,17 +189,12 @@ impl Copy<'_> {
             let stripes = page.entries.extract_if(.., |entry| counter_of(&entry.key).is_some());
             let counters = stripes.filter_map(|entry| counter_of(&entry.key).map(str::to_owned));
             self.counters(counters.collect()).await?;
+            page.entries.retain(|entry| self.check_actor_key(&entry.key));
             let entries = page.entries.into_iter().map(|Listed { key, item }| {
                 let item = decrypt(&self.source, &self.args.from, &key, item)?;
                 Ok((self.key_in_target(key), item))
             });
             let entries = entries.collect::<Result<BTreeMap<_, _>, Failure>>()?;
-            if !matches!(self.target.store, AnyStore::Embedded(_)) {
-                let of_actors =
-                    entries.keys().filter(|key| key.matches(KEY_SEPARATOR).count() >= 3);
-                let apps = of_actors.filter_map(|key| key.split(KEY_SEPARATOR).next());
-                self.other_hosts.extend(apps.filter(|app| app.contains('/')).map(str::to_owned));
-            }
             let ids = format!("{}inbox:", self.prefix);
             if let (AnyStore::External(target), false) = (&self.target.store, has_ids)
                 && entries.keys().any(|key| key.starts_with(&ids) && target.alone(key) == key)
@@ -227,6 +218,32 @@ impl Copy<'_> {
                 None => return Ok(()),
             }
         }
+    }
+
+    /// Whether `key` is copied. It notes the keys of actors that are left out, or that their app may not find.
+    fn check_actor_key(&mut self, key: &str) -> bool {
+        let (source, target, to) = (&self.source, &self.target, &self.args.to);
+        let [from_embedded, to_embedded] =
+            [source, target].map(|it| matches!(it.store, AnyStore::Embedded(_)));
+        let is_of_actor = key.matches(KEY_SEPARATOR).count() >= 3 && !key.contains("||inbox:");
+        let Some((app, _)) =
+            key.split_once(KEY_SEPARATOR).filter(|_| is_of_actor && from_embedded != to_embedded)
+        else {
+            return true;
+        };
+        let is_own = source.actor_key(key).is_some();
+        let collides = !is_own && target.actor_key(key).is_some();
+        let again = "Run this with the NAMESPACE and --app-id of the app.";
+        self.actor_notes.extend(if collides {
+            Some(format!("The actor state under {app:?} is left out: it would replace that of this namespace."))
+        } else if is_own && source.actor_prefix != target.actor_prefix {
+            None
+        } else if to_embedded {
+            Some(format!("The actors of {app} find their state in {to} only in the default namespace. In another? {again}"))
+        } else {
+            app.contains('/').then(|| format!("The actors of {app} will NOT find their state in {to}. {again}"))
+        });
+        !collides
     }
 
     /// The key of an actor names its namespace only in the embedded store, and that of an inbox id a shard key only in a store with shards.
