@@ -410,9 +410,15 @@ fn commands_reach_the_actor_in_the_namespace_of_their_environment() -> Result<()
     };
     let ((default, _app), _other) = (start("default")?, start("shop-eu")?);
     add(&default, "7", 0)?;
-    for (namespace, count, is_noted) in [("shop-eu", "1", false), ("", "2", true)] {
+    let named = &["--app-id", "shop"][..];
+    for (namespace, flags, count, is_noted) in [
+        ("shop-eu", named, "1", false),
+        ("", named, "2", true),
+        ("shop-eu", &[], "2", false),
+        ("default", &[], "3", false),
+    ] {
         let mut command = std::process::Command::new(tools::binary()?);
-        command.args(["actor", "call", "Cart", "7", "add", "--app-id", "shop"]);
+        command.args(["actor", "call", "Cart", "7", "add"]).args(flags);
         let done = command
             .env("OUTRIGGER_RUN_DIR", running.path())
             .env("NAMESPACE", namespace)

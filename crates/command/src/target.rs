@@ -138,18 +138,38 @@ impl PortArgs {
     }
 }
 
-/// The first running app. If there are others, standard error says once which one was chosen.
+/// The first running app, of the namespace in `NAMESPACE` if that has one. If the choice is not clear, standard error says once which
+/// one was chosen.
 fn first_app(context: &Context) -> Option<RunningApp> {
     static TOLD: Once = Once::new();
-    let mut apps = context.running_apps();
-    let first = apps.next()?;
-    if apps.any(|app| app.app_id != first.app_id) {
-        let id = &first.app_id;
-        TOLD.call_once(|| {
-            output::note(&format!("several apps run: using {id}; --app-id chooses another"))
-        });
+    let mut apps: Vec<RunningApp> = context.running_apps().collect();
+    let given = given_namespace(context);
+    let is_meant = |app: &RunningApp| given.is_none_or(|given| app.is_in(given));
+    if apps.iter().any(is_meant) {
+        apps.retain(is_meant);
     }
-    Some(first)
+    let (first, name) = (apps.first()?, full_name(apps.first()?));
+    let why = if apps.iter().any(|app| full_name(app) != name) {
+        Some("several apps run")
+    } else {
+        (!is_meant(first)).then_some("no app runs in that NAMESPACE")
+    };
+    if let Some(why) = why {
+        TOLD.call_once(|| output::note(&format!("{why}: using {name}; --app-id chooses another")));
+    }
+    Some(first.clone())
+}
+
+fn given_namespace(context: &Context) -> Option<&str> {
+    context.environment.get("NAMESPACE").filter(|it| !it.is_empty())
+}
+
+/// Its id, after its namespace unless that is the default one.
+fn full_name(app: &RunningApp) -> String {
+    match &app.namespace {
+        Some(namespace) if !app.is_in("default") => format!("{namespace}/{}", app.app_id),
+        _ => app.app_id.clone(),
+    }
 }
 
 /// A client for the runtime at `address`, with the tokens of the environment.
@@ -193,7 +213,7 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     let apps: Vec<RunningApp> = context.running_apps().collect();
     let named = || apps.iter().filter(|app| app.is_called(id));
-    let given = context.environment.get("NAMESPACE").filter(|it| !it.is_empty());
+    let given = given_namespace(context);
     let meant = named().find(|app| id.contains('/') || app.is_in(given.unwrap_or("default")));
     let found = meant.or_else(|| named().next());
     if let Some(app) = found.filter(|_| !id.contains('/')) {
@@ -209,11 +229,7 @@ pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
         }
     }
     found.cloned().ok_or_else(|| {
-        let name = |app: &RunningApp| match &app.namespace {
-            Some(namespace) if !app.is_in("default") => format!("{namespace}/{}", app.app_id),
-            _ => app.app_id.clone(),
-        };
-        let known: Vec<String> = apps.iter().map(name).collect();
+        let known: Vec<String> = apps.iter().map(full_name).collect();
         let what = format!("no app called {id:?} is running here");
         Failure::new("OUTR-0022", Exit::NotFound, what).help(if known.is_empty() {
             "start one with `outrigger run`; `outrigger list` shows what runs".to_owned()
