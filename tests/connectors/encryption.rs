@@ -88,7 +88,7 @@ fn reencrypt_fails_while_an_event_of_the_outbox_needs_the_old_key() -> Result<()
 
 #[test]
 fn the_state_of_actors_in_a_namespace_is_copied_and_encrypted_anew() -> Result<()> {
-    let (server, key) = (Redis::start(&[])?, "sealed||Cart||7||n");
+    let (server, key) = (Redis::start(&[])?, "sealed||Cart||counter||n");
     let components = |keys: &str| {
         format!(
             "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: a}}\n\
@@ -121,12 +121,14 @@ fn the_state_of_actors_in_a_namespace_is_copied_and_encrypted_anew() -> Result<(
         Ok(())
     };
     let run = |words, folder| run_in("shop-eu", words, folder);
+    // It is not counted, since the namespace of its app is not known.
+    server.cli(&["HSET", "other||Cart||7||n", "data", "1", "version", "1"])?;
     // The actor of that name in the default namespace, whose state must not take the place of the other's.
     server.cli(&["HSET", key, "data", "99", "version", "1"])?;
     run_in("default", "copy a statestore", "resources")?;
     server.cli(&["HSET", key, "data", "12", "version", "1"])?;
     run("copy a statestore", "resources")?;
-    assert_eq!(node.get("/v1.0/actors/Cart/7/state/n")?.text(), "12");
+    assert_eq!(node.get("/v1.0/actors/Cart/counter/state/n")?.text(), "12");
     run("reencrypt statestore", "next")?;
     server.cli(&["DEL", key])?;
     run("copy statestore a", "next")?;

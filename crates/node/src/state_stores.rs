@@ -10,7 +10,9 @@ use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_keyspace::Space;
 use outrigger_resources::{Body, spellings::switch, type_catalog::Block};
-use outrigger_state::{AnyStore, Encryption, KEY_SEPARATOR, KeyPrefix, Store, api::StateComponent};
+use outrigger_state::{
+    AnyStore, Encryption, KEY_SEPARATOR, KeyPrefix, Store, api::StateComponent, counter_of,
+};
 
 /// A state store that is open.
 pub struct OpenStateStore {
@@ -32,9 +34,19 @@ impl OpenStateStore {
     /// The `TYPE||ID||KEY` of a key that belongs to an actor of the app.
     #[must_use]
     pub fn actor_key<'k>(&self, key: &'k str) -> Option<&'k str> {
-        let rest = key.strip_prefix(&self.actor_prefix)?;
-        (rest.matches(KEY_SEPARATOR).count() >= 2 && !rest.starts_with("inbox:")).then_some(rest)
+        app_of_actor(key).and(key.strip_prefix(&self.actor_prefix))
     }
+}
+
+/// The app whose actor has this key, if it is the key of an actor. Those of counters, inbox ids and shards have several parts too.
+#[must_use]
+pub fn app_of_actor(key: &str) -> Option<&str> {
+    let parts: Vec<_> = key.splitn(4, KEY_SEPARATOR).collect();
+    let [app, actor_type, _, _] = parts[..] else { return None };
+    let is_other = app.is_empty()
+        || counter_of(key).is_some()
+        || [app, actor_type].iter().any(|it| it.starts_with("inbox:"));
+    (!is_other).then_some(app)
 }
 
 impl Node {

@@ -32,7 +32,9 @@ fn stripe(key: &str, number: u64) -> String {
 /// The counter of which `key` is a stripe.
 #[must_use]
 pub fn counter_of(key: &str) -> Option<&str> {
-    key.rsplit_once(KEY_SEPARATOR)?.0.strip_suffix("counter")?.strip_suffix(KEY_SEPARATOR)
+    // Without a number it is a key of an actor with the id `counter`.
+    let (start, _) = key.rsplit_once(KEY_SEPARATOR).filter(|(_, it)| it.parse::<u32>().is_ok())?;
+    start.strip_suffix("counter")?.strip_suffix(KEY_SEPARATOR)
 }
 
 /// The number in a stripe.

@@ -14,7 +14,10 @@ use outrigger_command::{
     output::{self, OutputArgs},
 };
 use outrigger_kernel::{TokioWorld, World};
-use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
+use outrigger_node::{
+    settings::flags::Flags,
+    state_stores::{OpenStateStore, app_of_actor},
+};
 use outrigger_resources::json::Json;
 use outrigger_state::{
     AnyStore, Change, Concurrency, Item, KEY_SEPARATOR, Listed, Tally, api::OutboxPublisher,
@@ -79,14 +82,20 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             world,
             counts: Counts::default(),
             counters_seen: BTreeSet::new(),
-            actor_notes: BTreeSet::new(),
+            left_out: BTreeSet::new(),
+            has_actors: false,
         };
         copy.all().await?;
         copy.embedded_counters().await?;
-        copy.actor_notes.iter().for_each(|note| output::note(note));
-        Ok(copy.counts)
+        if copy.has_actors && matches!(copy.target.store, AnyStore::Embedded(_)) {
+            let own = copy.target.actor_prefix.trim_end_matches(KEY_SEPARATOR);
+            output::note(&format!(
+                "The state of actors is copied for the app {own}. NAMESPACE names its namespace."
+            ));
+        }
+        Ok((copy.counts, Vec::from_iter(copy.left_out)))
     });
-    let Counts { read, written, same, kept, bytes, waiting } = copied.await?;
+    let (Counts { read, written, same, kept, bytes, waiting }, left_out) = copied.await?;
     if waiting > 0 {
         output::note(&format!(
             "The events of {waiting} transactions wait in {from}, and are not copied. Keep it in use until they are published."
@@ -101,11 +110,15 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
     if kept > 0 {
         last_report.push_str(&format!("; {kept} were left as the target has them"));
     }
+    if !left_out.is_empty() {
+        let apps = left_out.join(", ");
+        last_report.push_str(&format!("; the actors of {apps} are NOT copied: each app needs a run with its NAMESPACE and --app-id"));
+    }
     output::done(
         args.output.format(),
         &last_report,
         "written",
-        &json!({ "from": from, "to": to, "read": read, "written": written, "same": same, "kept": kept, "bytes": bytes }),
+        &json!({ "from": from, "to": to, "read": read, "written": written, "same": same, "kept": kept, "bytes": bytes, "actorsLeftOut": left_out }),
     );
     Ok(ExitCode::SUCCESS)
 }
@@ -173,8 +186,10 @@ struct Copy<'a> {
     prefix: String,
     counts: Counts,
     counters_seen: BTreeSet<String>,
-    /// What the user is told about the keys of actors.
-    actor_notes: BTreeSet<String>,
+    /// The apps whose actors are not copied.
+    left_out: BTreeSet<String>,
+    /// Whether actors of the named app have been copied.
+    has_actors: bool,
 }
 
 impl Copy<'_> {
@@ -189,7 +204,13 @@ impl Copy<'_> {
             let stripes = page.entries.extract_if(.., |entry| counter_of(&entry.key).is_some());
             let counters = stripes.filter_map(|entry| counter_of(&entry.key).map(str::to_owned));
             self.counters(counters.collect()).await?;
-            page.entries.retain(|entry| self.check_actor_key(&entry.key));
+            page.entries.retain(|entry| {
+                let other = self.other_host(&entry.key);
+                self.left_out.extend(other.map(str::to_owned));
+                other.is_none()
+            });
+            self.has_actors |=
+                page.entries.iter().any(|it| self.source.actor_key(&it.key).is_some());
             let entries = page.entries.into_iter().map(|Listed { key, item }| {
                 let item = decrypt(&self.source, &self.args.from, &key, item)?;
                 Ok((self.key_in_target(key), item))
@@ -220,30 +241,12 @@ impl Copy<'_> {
         }
     }
 
-    /// Whether `key` is copied. It notes the keys of actors that are left out, or that their app may not find.
-    fn check_actor_key(&mut self, key: &str) -> bool {
-        let (source, target, to) = (&self.source, &self.target, &self.args.to);
-        let [from_embedded, to_embedded] =
-            [source, target].map(|it| matches!(it.store, AnyStore::Embedded(_)));
-        let is_of_actor = key.matches(KEY_SEPARATOR).count() >= 3 && !key.contains("||inbox:");
-        let Some((app, _)) =
-            key.split_once(KEY_SEPARATOR).filter(|_| is_of_actor && from_embedded != to_embedded)
-        else {
-            return true;
-        };
-        let is_own = source.actor_key(key).is_some();
-        let collides = !is_own && target.actor_key(key).is_some();
-        let again = "Run this with the NAMESPACE and --app-id of the app.";
-        self.actor_notes.extend(if collides {
-            Some(format!("The actor state under {app:?} is left out: it would replace that of this namespace."))
-        } else if is_own && source.actor_prefix != target.actor_prefix {
-            None
-        } else if to_embedded {
-            Some(format!("The actors of {app} find their state in {to} only in the default namespace. In another? {again}"))
-        } else {
-            app.contains('/').then(|| format!("The actors of {app} will NOT find their state in {to}. {again}"))
-        });
-        !collides
+    /// The other app whose actor has `key`, if that would have to be renamed. Only the namespace of the named app is known, and under a
+    /// wrong name it could replace the state of another actor.
+    fn other_host<'k>(&self, key: &'k str) -> Option<&'k str> {
+        let [from, to] =
+            [&self.source, &self.target].map(|it| matches!(it.store, AnyStore::Embedded(_)));
+        app_of_actor(key).filter(|_| from != to && self.source.actor_key(key).is_none())
     }
 
     /// The key of an actor names its namespace only in the embedded store, and that of an inbox id a shard key only in a store with shards.
