@@ -133,5 +133,13 @@ fn the_state_of_actors_in_a_namespace_is_copied_and_encrypted_anew() -> Result<(
     server.cli(&["DEL", key])?;
     run("copy statestore a", "next")?;
     assert_eq!(server.cli(&["HGET", key, "data"])?, "12");
+    run("copy statestore embedded:second", "next")?;
+    node.home.write(
+        "next/b.yaml",
+        &outrigger_tests::components::component("m", "state.in-memory", "v1", &[]),
+    )?;
+    ensure!(
+        run("copy statestore m", "next").is_err_and(|it| it.to_string().contains("cannot reach"))
+    );
     Ok(())
 }

@@ -116,6 +116,12 @@ impl Node {
             let failure = Failure::new("OUTR-0001", Exit::Usage, format!("{name} is a cache"));
             return Err(failure.help("name the store behind it"));
         }
+        if loaded.resources.iter().any(|it| {
+            matches!(&it.body, Body::Component(it) if it.head.name == name && it.type_name.eq_ignore_ascii_case("state.in-memory"))
+        }) {
+            let what = format!("{name} is in the memory of its runtime, which a command cannot reach");
+            return Err(Failure::new("OUTR-0001", Exit::Usage, what));
+        }
         let has_actors = actor_store(&loaded, app) == name;
         let is_shard = loaded.resources.iter().any(|it| {
             matches!(&it.body, Body::Component(it) if components::sharded::shards_of(it).iter().any(|it| it == name))

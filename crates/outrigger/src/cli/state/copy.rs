@@ -87,12 +87,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         };
         copy.all().await?;
         copy.embedded_counters().await?;
-        if copy.has_actors && matches!(copy.target.store, AnyStore::Embedded(_)) {
-            let own = copy.target.actor_prefix.trim_end_matches(KEY_SEPARATOR);
-            output::note(&format!(
-                "The state of actors is copied for the app {own}. NAMESPACE names its namespace."
-            ));
-        }
+        copy.note_actors(&app.id);
         Ok((copy.counts, Vec::from_iter(copy.left_out)))
     });
     let (Counts { read, written, same, kept, bytes, waiting }, left_out) = copied.await?;
@@ -241,12 +236,32 @@ impl Copy<'_> {
         }
     }
 
-    /// The other app whose actor has `key`, if that would have to be renamed. Only the namespace of the named app is known, and under a
+    /// Tells what could keep the actors of the app `id` from their copied state.
+    fn note_actors(&self, id: &str) {
+        let (to, own) = (&self.args.to, self.target.actor_prefix.trim_end_matches(KEY_SEPARATOR));
+        if !self.has_actors {
+            return;
+        }
+        output::note(&format!(
+            "Active actors keep their old state, so restart the instances of {id} that use {to} already."
+        ));
+        if matches!(self.target.store, AnyStore::Embedded(_)) {
+            output::note(&format!(
+                "The state of actors is copied for the app {own}. NAMESPACE names its namespace."
+            ));
+        } else if self.left_out.iter().any(|app| app.rsplit('/').next() == Some(id)) {
+            output::note(&format!(
+                "{id} has actors in several namespaces, which {to} does NOT keep apart. Copy each to a store of its own."
+            ));
+        }
+    }
+
+    /// The other app whose actor has `key`, if a store is embedded. Only the namespace of the named app is known, and under a
     /// wrong name it could replace the state of another actor.
     fn other_host<'k>(&self, key: &'k str) -> Option<&'k str> {
         let [from, to] =
             [&self.source, &self.target].map(|it| matches!(it.store, AnyStore::Embedded(_)));
-        app_of_actor(key).filter(|_| from != to && self.source.actor_key(key).is_none())
+        app_of_actor(key).filter(|_| (from || to) && self.source.actor_key(key).is_none())
     }
 
     /// The key of an actor names its namespace only in the embedded store, and that of an inbox id a shard key only in a store with shards.
