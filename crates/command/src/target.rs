@@ -209,7 +209,8 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
     spellings::duration(text).map_err(|error| error.to_string())
 }
 
-/// The running app called `id`, which may be `namespace/id`. Without a namespace, one in that of `NAMESPACE` is preferred, or in the default one.
+/// The running app called `id`, which may be `namespace/id`. For an id alone, the namespace in `NAMESPACE` is preferred,
+/// or the default namespace if that is not set.
 pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     let apps: Vec<RunningApp> = context.running_apps().collect();
     let named = || apps.iter().filter(|app| app.is_called(id));

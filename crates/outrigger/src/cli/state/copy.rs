@@ -256,8 +256,8 @@ impl Copy<'_> {
         }
     }
 
-    /// The other app whose actor has `key`, if a store is embedded. Only the namespace of the named app is known, and under a
-    /// wrong name it could replace the state of another actor.
+    /// The app whose actor has `key`, if that key is left out. To or from the embedded store, the keys of other apps' actors are:
+    /// their namespaces are not known, so they could replace the state of another actor.
     fn other_host<'k>(&self, key: &'k str) -> Option<&'k str> {
         let [from, to] =
             [&self.source, &self.target].map(|it| matches!(it.store, AnyStore::Embedded(_)));

@@ -55,6 +55,7 @@ pub(crate) struct Reconciler {
     app: App,
     /// Whether there has been a reason to ask the app for its subscriptions.
     has_to_ask: bool,
+    /// Whether it has had a broker. It is asked again when it gets its first.
     has_had_broker: bool,
     serving: BTreeMap<Key, ActiveSubscription>,
     leaving: FuturesUnordered<BoxFuture<'static, Left>>,
