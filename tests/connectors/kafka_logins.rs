@@ -154,6 +154,10 @@ async fn a_login_by_oidc_sends_its_extensions_and_renews_its_token() {
     let server = server();
     server.topic("tokens", 1).await.unwrap();
     let provider = App::start(|request| {
+        // RFC 6749, section 4.4.2; a strict provider reads no other body.
+        if request.header("content-type") != Some("application/x-www-form-urlencoded") {
+            return Reply::status(415);
+        }
         // `shop:a%3Ab`
         if request.header("authorization") == Some("Basic c2hvcDphJTNBYg==") {
             Reply::json(&json!({"access_token": JWT, "expires_in": 4}))

@@ -83,7 +83,7 @@ impl JsonService {
         token.set_sensitive(true);
         *request.uri_mut() =
             target.parse::<Uri>().map_err(|_| format!("{target} is not a valid request path"))?;
-        request.headers_mut().clone_from(&self.headers);
+        request.headers_mut().extend(self.headers.clone());
         if !token.is_empty() {
             request.headers_mut().insert(name, token);
         }
