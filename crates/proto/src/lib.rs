@@ -3,6 +3,9 @@
 //! Messages, clients and servers generated from the `.proto` files beside this one. The field numbers are those that
 //! the Dapr SDKs speak; comments and wording are ours.
 //!
+//! The generated code is committed, so that a build needs no compiler for `.proto` files. After a change to one, run
+//! `WRITE_GENERATED=1 cargo test -p outrigger-proto`.
+//!
 //! The invariant: a number, once used, keeps its meaning. Adding a message or a method here changes no byte that
 //! existed before.
 //!
@@ -13,7 +16,7 @@
 pub mod common {
     /// Package `dapr.proto.common.v1`.
     pub mod v1 {
-        tonic::include_proto!("dapr.proto.common.v1");
+        include!("generated/dapr.proto.common.v1.rs");
     }
 }
 
@@ -28,7 +31,7 @@ pub mod runtime {
         reason = "generated code"
     )]
     pub mod v1 {
-        tonic::include_proto!("dapr.proto.runtime.v1");
+        include!("generated/dapr.proto.runtime.v1.rs");
     }
 }
 
@@ -42,7 +45,7 @@ pub mod components {
         reason = "generated code"
     )]
     pub mod v1 {
-        tonic::include_proto!("dapr.proto.components.v1");
+        include!("generated/dapr.proto.components.v1.rs");
     }
 }
 
@@ -55,17 +58,16 @@ pub mod components {
     reason = "generated code, whose field names are self-explanatory"
 )]
 pub mod workflows {
-    tonic::include_proto!("_");
+    include!("generated/_.rs");
 }
 
 /// Package `google.rpc`: rich statuses and their error details.
 pub mod rpc {
-    tonic::include_proto!("google.rpc");
+    include!("generated/google.rpc.rs");
 }
 
 /// The files of our own API as an encoded `FileDescriptorSet`, for gRPC reflection.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 
 /// The files of [`components`] in the same form, for programs that are such components.
-pub const COMPONENT_DESCRIPTORS: &[u8] =
-    include_bytes!(concat!(env!("OUT_DIR"), "/components.bin"));
+pub const COMPONENT_DESCRIPTORS: &[u8] = include_bytes!("generated/components.bin");

@@ -1,6 +1,6 @@
 //! Finds Rust files that no `mod` line includes: such a test file passes by never running.
 
-use super::Source;
+use super::{Source, text::is_generated};
 use std::path::{Path, PathBuf};
 
 pub(super) fn forgotten(sources: &[Source]) -> Vec<String> {
@@ -8,7 +8,7 @@ pub(super) fn forgotten(sources: &[Source]) -> Vec<String> {
         sources.iter().filter(|source| source.path.ends_with("Cargo.toml")).collect();
     let mut findings = Vec::new();
     for source in sources.iter().filter(|source| source.is_rust()) {
-        if is_root(&source.path, &manifests) {
+        if is_root(&source.path, &manifests) || is_generated(&source.path) {
             continue;
         }
         let (name, above, parents) = declared_by(&source.path);

@@ -36,17 +36,21 @@ const FOREIGN_WORD_HOMES: [&str; 19] = [
 /// Protocol files, whose folders are their package names.
 const FOREIGN_LAYOUT: &str = "crates/proto/proto";
 
+/// Signs of code for one operating system.
+const SYSTEM_WORDS: [&str; 4] = ["target_os", "prctl", "inotify::", "\"/proc/"];
+
 /// Spelled so that this file does not contain it.
 const FOREIGN_WORD: &str = concat!("da", "pr");
 const UNFINISHED: &str = concat!("TO", "DO");
 const STATEMENT_FORM: &str = concat!("matches", "!(");
 
-/// Finds files too large to review. `Cargo.lock` and the generated OpenAPI document are exempt.
+/// Finds files too large to review. `Cargo.lock`, the OpenAPI document and generated code are exempt.
 pub(super) fn blobs(paths: &[PathBuf]) -> Vec<String> {
     let too_large = |path: &&PathBuf| {
         !["Cargo.lock", "docs/reference/openapi.json"]
             .iter()
             .any(|exempt| path.as_os_str() == *exempt)
+            && !is_generated(path)
             && path.metadata().is_ok_and(|metadata| metadata.len() > BLOB_BYTES_MAX)
     };
     let finding = |path: &PathBuf| {
@@ -73,10 +77,30 @@ pub(super) fn check(source: &Source) -> Vec<String> {
     if !foreign_allowed && source.text.to_ascii_lowercase().contains(FOREIGN_WORD) {
         find("names the foreign API; pass the word in from the crates at the wire".to_owned());
     }
-    if source.is_rust() {
+    if source.is_rust() && !is_generated(&source.path) {
         rust_file(source, &mut find);
+        if let Some(word) = system_word(source) {
+            find(format!("`{word}` depends on the operating system; use the crate `platform`"));
+        }
     }
     findings
+}
+
+/// The first sign of code for one operating system in a file of the product, outside its tests and the crate `platform`.
+fn system_word(source: &Source) -> Option<&'static str> {
+    let path = &source.path;
+    let has_part = |name: &str| path.iter().any(|part| part == name);
+    let is_product = path.starts_with("crates") && has_part("src") && !has_part("tests");
+    if !is_product || path.starts_with("crates/platform") {
+        return None;
+    }
+    let code = source.text.split("#[cfg(test)]").next()?;
+    SYSTEM_WORDS.into_iter().find(|word| code.contains(word))
+}
+
+/// Whether a program has written the file.
+pub(super) fn is_generated(path: &Path) -> bool {
+    path.components().any(|part| part.as_os_str() == "generated")
 }
 
 /// Whether the file belongs to the API, the metrics or the commands of a block.
@@ -91,8 +115,7 @@ fn rust_file(source: &Source, find: &mut impl FnMut(String)) {
         find("does not open with a `//!` head that says what it is for".to_owned());
     }
     let lines: Vec<&str> = source.text.lines().collect();
-    let generated = source.path.components().any(|part| part.as_os_str() == "generated");
-    if lines.len() > LINES_MAX && !generated {
+    if lines.len() > LINES_MAX {
         find(format!("{} lines; split it by operation or by lifecycle", lines.len()));
     }
     for (number, line) in lines.iter().enumerate() {
@@ -174,7 +197,7 @@ fn is_statement(lines: &[&str], number: usize) -> bool {
 pub(super) fn size_report(sources: &[Source]) -> Vec<String> {
     let mut sizes: Vec<(usize, String)> = sources
         .iter()
-        .filter(|source| source.is_rust())
+        .filter(|source| source.is_rust() && !is_generated(&source.path))
         .map(|source| (source.text.lines().count(), source.shown()))
         .filter(|(lines, _)| *lines > LINES_AIM)
         .collect();
@@ -206,6 +229,9 @@ mod tests {
         assert_eq!(findings("crates/a/src/b.rs", "//! Head \u{2192}.\n"), 1);
         assert_eq!(findings("crates/a/src/b.rs", concat!("//! Da", "pr.\n")), 1);
         assert_eq!(findings("docs/a.md", concat!("Da", "pr\n")), 0);
+        let linux = "//! Head.\nconst A: &str = \"/proc/self\";\n";
+        assert_eq!(findings("crates/a/src/b.rs", linux), 1);
+        assert_eq!(findings("crates/platform/src/b.rs", linux), 0);
         let dropped = "//! Head.\nfn f(a: u8) {\n    matches!(a, 1);\n}\n";
         assert_eq!(findings("crates/a/src/b.rs", dropped), 1);
         let kept = "//! Head.\nfn f(a: u8) {\n    let b =\n    matches!(a, 1);\n}\n";

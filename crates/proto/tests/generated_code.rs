@@ -1,4 +1,4 @@
-//! Generates Rust from the `.proto` files, with a compiler written in Rust: nothing needs `protoc`.
+//! Checks that `src/generated` is what the `.proto` files give. With `WRITE_GENERATED=1` it writes the folder instead.
 //!
 //! The descriptor set is written beside the code, because gRPC reflection serves it.
 
@@ -36,19 +36,37 @@ const COMPONENTS: &[&str] = &[
     "dapr/proto/components/v1/state.proto",
 ];
 
-fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo:rerun-if-changed=proto");
-    println!("cargo:rerun-if-changed=build.rs");
-    let descriptors = protox::compile(FILES, ["proto"])?;
-    let out = env::var("OUT_DIR")?;
-    fs::write(Path::new(&out).join("descriptors.bin"), descriptors.encode_to_vec())?;
-    let components = protox::compile(COMPONENTS, ["proto"])?;
-    fs::write(Path::new(&out).join("components.bin"), components.encode_to_vec())?;
-    generate(descriptors)?;
-    Ok(generate(components)?)
+const GENERATED: &str = "src/generated";
+
+#[test]
+fn the_generated_code_is_current() -> Result<(), Box<dyn Error>> {
+    if env::var_os("WRITE_GENERATED").is_some() {
+        return generate_all(Path::new(GENERATED));
+    }
+    let fresh = tempfile::tempdir()?;
+    generate_all(fresh.path())?;
+    for file in fs::read_dir(fresh.path())? {
+        let file = file?;
+        let committed = Path::new(GENERATED).join(file.file_name());
+        assert!(
+            fs::read(&committed).ok() == Some(fs::read(file.path())?),
+            "{} is out of date; run this test with WRITE_GENERATED=1",
+            committed.display()
+        );
+    }
+    Ok(())
 }
 
-fn generate(descriptors: FileDescriptorSet) -> std::io::Result<()> {
+fn generate_all(out: &Path) -> Result<(), Box<dyn Error>> {
+    for (files, name) in [(FILES, "descriptors.bin"), (COMPONENTS, "components.bin")] {
+        let descriptors = protox::compile(files, ["proto"])?;
+        fs::write(out.join(name), descriptors.encode_to_vec())?;
+        generate(descriptors, out)?;
+    }
+    Ok(())
+}
+
+fn generate(descriptors: FileDescriptorSet, out: &Path) -> std::io::Result<()> {
     tonic_prost_build::configure()
         // Payloads share the receive buffer instead of being copied.
         .bytes(".")
@@ -57,5 +75,6 @@ fn generate(descriptors: FileDescriptorSet) -> std::io::Result<()> {
         // The transport is hyper, driven by the crate `server`.
         .build_transport(false)
         .emit_rerun_if_changed(false)
+        .out_dir(out)
         .compile_fds(descriptors)
 }
