@@ -6,7 +6,7 @@ use crate::{
     strip_hop_by_hop,
 };
 use http::{Request, Response};
-use outrigger_kernel::World;
+use outrigger_kernel::{BoxFuture, World};
 use std::{
     collections::HashMap,
     fmt,
@@ -100,17 +100,19 @@ impl OutboundClient {
     ///
     /// # Errors
     /// [`CallError`] when there is no response.
-    pub async fn send(
-        &self,
-        base: &Base,
-        tls: Option<&Arc<ClientTls>>,
+    pub fn send<'a>(
+        &'a self,
+        base: &'a Base,
+        tls: Option<&'a Arc<ClientTls>>,
         mut request: Request<Body>,
         timeouts: Timeouts,
-    ) -> Result<Response<Body>, CallError> {
-        strip_hop_by_hop(request.headers_mut());
-        let mut outgoing = Outgoing::new(request).await;
-        Target::Url(base.clone()).address(&mut outgoing)?;
-        any_instance(&self.shared(base, tls).instances(), &mut outgoing, timeouts, None).await
+    ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
+        Box::pin(async move {
+            strip_hop_by_hop(request.headers_mut());
+            let mut outgoing = Outgoing::new(request).await;
+            Target::Url(base.clone()).address(&mut outgoing)?;
+            any_instance(&self.shared(base, tls).instances(), &mut outgoing, timeouts, None).await
+        })
     }
 
     /// Creates the service `base` with its own connections. `name` identifies it in errors and policies.

@@ -139,40 +139,54 @@ impl Client {
         headers: &[(&str, &str)],
         body: impl Into<Bytes>,
     ) -> Result<ApiResponse, Failure> {
-        let mut request = Request::builder().method(method);
-        request = match &self.address {
-            Address::Port(port) => request.uri(format!("http://127.0.0.1:{port}{path}")),
-            Address::Socket(_) | Address::Folder(_) => request.uri(path).header(HOST, "localhost"),
-        };
-        let token = self.token.as_deref().map(|token| ("dapr-api-token", token));
-        for (name, value) in headers.iter().copied().chain(token) {
-            request = request.header(name, value);
-        }
-        let request = request.body(Full::new(body.into())).map_err(|error| {
-            Failure::new("OUTR-0001", Exit::Usage, "that cannot be sent over HTTP")
-                .at(path)
-                .why(error)
-        })?;
-        let exchange = async {
-            let (head, body) = self.exchange(request).await?.into_parts();
-            let etag = head.headers.get("etag").and_then(|etag| etag.to_str().ok());
-            let (status, etag) = (head.status, etag.map(ToOwned::to_owned));
-            Ok::<_, BoxError>(ApiResponse { status, etag, headers: head.headers, body })
-        };
-        match within(&*self.world, self.deadline, exchange).await {
-            Ok(response) => response.map_err(|error| match error.downcast::<Failure>() {
-                Ok(failure) => *failure,
-                Err(error) => {
-                    let what = format!("no runtime answers at {}", self.address);
-                    Failure::new("OUTR-0020", Exit::Unavailable, what).why(root_cause(&*error)).help(
-                        "start one with `outrigger run`, or name its port with --dapr-http-port",
-                    )
+        self.send_bytes(method, path, headers, body.into()).await
+    }
+
+    fn send_bytes<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        headers: &'a [(&'a str, &'a str)],
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<ApiResponse, Failure>> {
+        Box::pin(async move {
+            let mut request = Request::builder().method(method);
+            request = match &self.address {
+                Address::Port(port) => request.uri(format!("http://127.0.0.1:{port}{path}")),
+                Address::Socket(_) | Address::Folder(_) => {
+                    request.uri(path).header(HOST, "localhost")
                 }
-            }),
-            Err(_) => Err(Failure::new("OUTR-0023", Exit::Timeout, "no answer in time")
-                .at(format!("{path} at {}", self.address))
-                .help("allow more time with --timeout")),
-        }
+            };
+            let token = self.token.as_deref().map(|token| ("dapr-api-token", token));
+            for (name, value) in headers.iter().copied().chain(token) {
+                request = request.header(name, value);
+            }
+            let request = request.body(Full::new(body)).map_err(|error| {
+                Failure::new("OUTR-0001", Exit::Usage, "that cannot be sent over HTTP")
+                    .at(path)
+                    .why(error)
+            })?;
+            let exchange = async {
+                let (head, body) = self.exchange(request).await?.into_parts();
+                let etag = head.headers.get("etag").and_then(|etag| etag.to_str().ok());
+                let (status, etag) = (head.status, etag.map(ToOwned::to_owned));
+                Ok::<_, BoxError>(ApiResponse { status, etag, headers: head.headers, body })
+            };
+            match within(&*self.world, self.deadline, exchange).await {
+                Ok(response) => response.map_err(|error| match error.downcast::<Failure>() {
+                    Ok(failure) => *failure,
+                    Err(error) => {
+                        let what = format!("no runtime answers at {}", self.address);
+                        Failure::new("OUTR-0020", Exit::Unavailable, what).why(root_cause(&*error)).help(
+                            "start one with `outrigger run`, or name its port with --dapr-http-port",
+                        )
+                    }
+                }),
+                Err(_) => Err(Failure::new("OUTR-0023", Exit::Timeout, "no answer in time")
+                    .at(format!("{path} at {}", self.address))
+                    .help("allow more time with --timeout")),
+            }
+        })
     }
 
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Response<Bytes>, BoxError> {

@@ -11,7 +11,7 @@
 
 use crate::RETRY_DELAY;
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_keyspace::{
     Level, Record, Space, StoreFault, TransactError, Tx, Value, Write, limits::TRANSACTION_AGE_MAX,
 };
@@ -133,9 +133,14 @@ impl Keys {
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn known(&self, request: &Request) -> Result<Option<Known>, StoreFault> {
-        let stored = self.space.snapshot(Level::Linearizable).await?.get(&request.key).await?;
-        Ok(self.live(stored)?.map(|entry| entry.known_to(request, self.space.now())))
+    pub fn known<'a>(
+        &'a self,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Option<Known>, StoreFault>> {
+        Box::pin(async move {
+            let stored = self.space.snapshot(Level::Linearizable).await?.get(&request.key).await?;
+            Ok(self.live(stored)?.map(|entry| entry.known_to(request, self.space.now())))
+        })
     }
 
     /// The receipt with which a commit in `space` stores `response` for `request`; `None` if that is another key space.

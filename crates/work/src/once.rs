@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{KeyRange, Record, Space, StoreFault, TransactError, Tx, Write};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -129,20 +129,26 @@ impl Reservation {
     ///
     /// # Errors
     /// When the store fails. The ids are then free once the lease is over.
-    pub async fn release(self, deadline: Deadline) -> Result<(), StoreFault> {
-        if self.ids.is_empty() {
-            return Ok(());
-        }
-        let release = async |tx: Tx| {
-            let stored = try_join_all(self.ids.keys().map(|key| tx.get_raw(key))).await?;
-            for (key, stored) in self.ids.keys().zip(stored) {
-                if stored.is_some_and(|stored| stored.revision == self.revision) {
-                    tx.write(Write::Delete { key: key.clone() });
-                }
+    pub fn release(self, deadline: Deadline) -> BoxFuture<'static, Result<(), StoreFault>> {
+        Box::pin(async move {
+            if self.ids.is_empty() {
+                return Ok(());
             }
-            tx.making_room();
-            Ok::<_, TransactError<StoreFault>>(())
-        };
-        self.space.transact(deadline, release).await.map(drop).map_err(TransactError::into_error)
+            let release = async |tx: Tx| {
+                let stored = try_join_all(self.ids.keys().map(|key| tx.get_raw(key))).await?;
+                for (key, stored) in self.ids.keys().zip(stored) {
+                    if stored.is_some_and(|stored| stored.revision == self.revision) {
+                        tx.write(Write::Delete { key: key.clone() });
+                    }
+                }
+                tx.making_room();
+                Ok::<_, TransactError<StoreFault>>(())
+            };
+            self.space
+                .transact(deadline, release)
+                .await
+                .map(drop)
+                .map_err(TransactError::into_error)
+        })
     }
 }

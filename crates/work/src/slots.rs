@@ -5,7 +5,7 @@ use futures_util::{StreamExt, future::maybe_done, stream::FuturesUnordered};
 use outrigger_coordination::{
     Assignment, Fence, GroupError, GroupStatus, Groups, Joining, Running, SessionError, Sessions,
 };
-use outrigger_kernel::{Deadline, TaskHandle, within};
+use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, within};
 use outrigger_keyspace::{Space, StoreFault};
 use std::{collections::BTreeMap, fmt, pin::pin, sync::OnceLock, time::Duration};
 use tokio::sync::{oneshot, watch};
@@ -117,7 +117,7 @@ impl Slots {
                     world.sleep(RETRY_DELAY).await;
                 }
                 let deadline = Deadline::after(world, wait / 2 + JOIN_TIMEOUT);
-                Box::pin(self.groups.join(&joining, wait, deadline)).await
+                self.groups.join(&joining, wait, deadline).await
             };
             let stopped = async {
                 (&mut stop).await;
@@ -229,8 +229,8 @@ impl Slots {
     }
 
     /// Whether the group is known to have another member.
-    pub async fn has_others(&self) -> bool {
-        self.status().await.is_ok_and(|status| status.members.len() > 1)
+    pub fn has_others(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move { self.status().await.is_ok_and(|status| status.members.len() > 1) })
     }
 
     /// The members and the owners of the slots. A group that nobody has joined has neither.

@@ -4,6 +4,7 @@
 //! are members of a second group, so that those that stand in do not give way to each other.
 
 use crate::Slots;
+use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::StoreFault;
 use std::{convert::Infallible, future::pending, time::Duration};
 use tokio::sync::watch;
@@ -27,51 +28,59 @@ impl Slots {
 
     /// Lists this process among [those on standby](Slots::members_on_standby) whenever it is. It must run for as long as this process
     /// is a member or waits to be one.
-    pub async fn show_standby(&self) -> Infallible {
-        loop {
-            self.until_standby_is(true).await;
-            let stop = async {
-                self.until_standby_is(false).await;
-                // By then it has joined the regular group, so it is never missing from both.
-                self.space.world().sleep(POLL_INTERVAL).await;
-            };
-            Box::pin(self.on_standby().run(stop, |slot| slot.draining.cancelled_owned())).await;
-        }
+    pub fn show_standby(&self) -> BoxFuture<'_, Infallible> {
+        Box::pin(async move {
+            loop {
+                self.until_standby_is(true).await;
+                let stop = async {
+                    self.until_standby_is(false).await;
+                    // By then it has joined the regular group, so it is never missing from both.
+                    self.space.world().sleep(POLL_INTERVAL).await;
+                };
+                Box::pin(self.on_standby().run(stop, |slot| slot.draining.cancelled_owned())).await;
+            }
+        })
     }
 
     /// The names of the processes that are on standby.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn members_on_standby(&self) -> Result<Vec<String>, StoreFault> {
-        let status = self.on_standby().status().await?;
-        Ok(status.members.into_iter().map(|member| member.name).collect())
+    pub fn members_on_standby(&self) -> BoxFuture<'_, Result<Vec<String>, StoreFault>> {
+        Box::pin(async move {
+            let status = self.on_standby().status().await?;
+            Ok(status.members.into_iter().map(|member| member.name).collect())
+        })
     }
 
     /// Waits until this process should join: it is not on standby, or the group has had no regular member for a while, or ever.
-    pub async fn until_needed(&self) {
-        let needed = async {
-            if !self.status().await.is_ok_and(|it| it.slots.is_empty()) {
-                self.until_regular_member(false, POLLS.0).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = self.until_standby_is(false) => {}
-            () = needed => {}
-        }
-    }
-
-    /// Waits until this process, a member, should leave: it is on standby, and the group has a regular member.
-    pub async fn until_relieved(&self) {
-        loop {
-            self.until_standby_is(true).await;
+    pub fn until_needed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let needed = async {
+                if !self.status().await.is_ok_and(|it| it.slots.is_empty()) {
+                    self.until_regular_member(false, POLLS.0).await;
+                }
+            };
             tokio::select! {
                 biased;
                 () = self.until_standby_is(false) => {}
-                () = self.until_regular_member(true, POLLS.1) => return,
+                () = needed => {}
             }
-        }
+        })
+    }
+
+    /// Waits until this process, a member, should leave: it is on standby, and the group has a regular member.
+    pub fn until_relieved(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                self.until_standby_is(true).await;
+                tokio::select! {
+                    biased;
+                    () = self.until_standby_is(false) => {}
+                    () = self.until_regular_member(true, POLLS.1) => return,
+                }
+            }
+        })
     }
 
     fn on_standby(&self) -> Self {

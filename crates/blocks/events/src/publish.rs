@@ -16,7 +16,7 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::{
-    Deadline, Mono, Wall,
+    BoxFuture, Deadline, Mono, Wall,
     logical::{self, HybridStamp},
     within,
 };
@@ -94,18 +94,20 @@ impl Broker {
     ///
     /// # Errors
     /// See [`PublishError`].
-    pub async fn plan(
-        &self,
-        topic: &str,
+    pub fn plan<'a>(
+        &'a self,
+        topic: &'a str,
         messages: Vec<NewMessage>,
-    ) -> Result<Vec<Write>, PublishError> {
-        let (mut prepared, announce) =
-            self.prepare(topic, messages, Deadline(Mono(u64::MAX))).await?;
-        if prepared.is_immediate() && !self.shared.keeps(topic) {
-            return Ok(Vec::new());
-        }
-        let writes = std::mem::take(&mut prepared.writes);
-        Ok(prepared.finish_writes(writes, announce))
+    ) -> BoxFuture<'a, Result<Vec<Write>, PublishError>> {
+        Box::pin(async move {
+            let (mut prepared, announce) =
+                self.prepare(topic, messages, Deadline(Mono(u64::MAX))).await?;
+            if prepared.is_immediate() && !self.shared.keeps(topic) {
+                return Ok(Vec::new());
+            }
+            let writes = std::mem::take(&mut prepared.writes);
+            Ok(prepared.finish_writes(writes, announce))
+        })
     }
 
     /// Encodes `messages` and uploads large payloads. Also returns whether the topic's record has to be written.

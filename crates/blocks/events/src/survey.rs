@@ -7,7 +7,7 @@ use crate::{
         PARTITION, STORED_MESSAGES, TALLIES, TOPICS, TRIMS, TopicKeys, id,
     },
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{
     Direction, KeyRange, KeyTuple, Record, Snapshot, Stamp, StoreFault, Table,
 };
@@ -66,76 +66,92 @@ pub(crate) struct DeadLetters {
 }
 
 /// The groups of `broker`, or of all brokers.
-pub(crate) async fn groups(
-    snapshot: &dyn Snapshot,
-    broker: Option<&str>,
-) -> Result<Vec<Registered>, StoreFault> {
-    let rows =
-        Scan::new(snapshot, &GROUPS, of_broker(&GROUPS, broker)).limit(NAMES_MAX).rows().await?;
-    let claims =
-        Scan::new(snapshot, &CLAIMS, of_broker(&CLAIMS, broker)).limit(NAMES_MAX).rows().await?;
-    let mut claims: BTreeMap<_, _> = claims.into_iter().map(|row| (row.key, row.value)).collect();
-    let registered = |row: Row<(String, String, String), Group>| {
-        let (broker, topic, group) = row.key;
-        let claim = claims.remove(&(broker.clone(), topic.clone(), PARTITION, group.clone()));
-        Registered { broker, topic, group, record: row.value, claim: claim.unwrap_or_default() }
-    };
-    Ok(rows.into_iter().map(registered).collect())
+pub(crate) fn groups<'a>(
+    snapshot: &'a dyn Snapshot,
+    broker: Option<&'a str>,
+) -> BoxFuture<'a, Result<Vec<Registered>, StoreFault>> {
+    Box::pin(async move {
+        let rows = Scan::new(snapshot, &GROUPS, of_broker(&GROUPS, broker))
+            .limit(NAMES_MAX)
+            .rows()
+            .await?;
+        let claims = Scan::new(snapshot, &CLAIMS, of_broker(&CLAIMS, broker))
+            .limit(NAMES_MAX)
+            .rows()
+            .await?;
+        let mut claims: BTreeMap<_, _> =
+            claims.into_iter().map(|row| (row.key, row.value)).collect();
+        let registered = |row: Row<(String, String, String), Group>| {
+            let (broker, topic, group) = row.key;
+            let claim = claims.remove(&(broker.clone(), topic.clone(), PARTITION, group.clone()));
+            Registered { broker, topic, group, record: row.value, claim: claim.unwrap_or_default() }
+        };
+        Ok(rows.into_iter().map(registered).collect())
+    })
 }
 
 impl Registered {
-    pub(crate) async fn lag(&self, snapshot: &dyn Snapshot, now: Wall) -> Result<Lag, StoreFault> {
-        let partition = (self.broker.clone(), self.topic.clone(), PARTITION);
-        let name = (self.broker.clone(), self.topic.clone(), PARTITION, self.group.clone());
-        let published = read(snapshot, &TALLIES, &partition).await?.0;
-        let cursor = read(snapshot, &CURSORS, &name).await?;
-        let unsettled = published.saturating_sub(cursor.settled);
-        let mut lag = Lag { events: unsettled, due: unsettled, ..Lag::default() };
-        if unsettled > 0 {
-            let after =
-                Stamp::from(cursor.floor).max(read(snapshot, &TRIMS, &partition).await?.start().0);
-            let Group { reached, unreached_since_ms, .. } = self.record;
-            let unreached = reached.map(|it| (after.max(it.into()), Wall(unreached_since_ms)));
-            for (after, since) in [(after, self.record.reads_since())].into_iter().chain(unreached)
-            {
-                let range = TopicKeys::new(&self.broker, &self.topic).between(after, None);
-                let first = end_of(snapshot, &range, Direction::Forward).await?;
-                let published_ms = first.map(|first| first.published_at_ms).filter(|ms| *ms > 0);
-                let due = published_ms.map(|ms| Wall(ms).max(since));
-                lag.waiting_since = lag.waiting_since.into_iter().chain(due).min();
+    pub(crate) fn lag<'a>(
+        &'a self,
+        snapshot: &'a dyn Snapshot,
+        now: Wall,
+    ) -> BoxFuture<'a, Result<Lag, StoreFault>> {
+        Box::pin(async move {
+            let partition = (self.broker.clone(), self.topic.clone(), PARTITION);
+            let name = (self.broker.clone(), self.topic.clone(), PARTITION, self.group.clone());
+            let published = read(snapshot, &TALLIES, &partition).await?.0;
+            let cursor = read(snapshot, &CURSORS, &name).await?;
+            let unsettled = published.saturating_sub(cursor.settled);
+            let mut lag = Lag { events: unsettled, due: unsettled, ..Lag::default() };
+            if unsettled > 0 {
+                let after = Stamp::from(cursor.floor)
+                    .max(read(snapshot, &TRIMS, &partition).await?.start().0);
+                let Group { reached, unreached_since_ms, .. } = self.record;
+                let unreached = reached.map(|it| (after.max(it.into()), Wall(unreached_since_ms)));
+                for (after, since) in
+                    [(after, self.record.reads_since())].into_iter().chain(unreached)
+                {
+                    let range = TopicKeys::new(&self.broker, &self.topic).between(after, None);
+                    let first = end_of(snapshot, &range, Direction::Forward).await?;
+                    let published_ms =
+                        first.map(|first| first.published_at_ms).filter(|ms| *ms > 0);
+                    let due = published_ms.map(|ms| Wall(ms).max(since));
+                    lag.waiting_since = lag.waiting_since.into_iter().chain(due).min();
+                }
             }
-        }
-        // Delayed events are moved to their topic only while a runtime has their broker open.
-        let delayed = due_range(&self.broker, now);
-        let mut delayed = Scan::new(snapshot, &LATER, delayed).limit(DELAYED_MAX);
-        while let Some(Row { key: (_, due_ms, _), value, .. }) = delayed.next().await? {
-            if value.topic == self.topic {
-                (lag.events, lag.due) = (lag.events + 1, lag.due + 1);
-                lag.waiting_since = lag.waiting_since.into_iter().chain([Wall(due_ms)]).min();
+            // Delayed events are moved to their topic only while a runtime has their broker open.
+            let delayed = due_range(&self.broker, now);
+            let mut delayed = Scan::new(snapshot, &LATER, delayed).limit(DELAYED_MAX);
+            while let Some(Row { key: (_, due_ms, _), value, .. }) = delayed.next().await? {
+                if value.topic == self.topic {
+                    (lag.events, lag.due) = (lag.events + 1, lag.due + 1);
+                    lag.waiting_since = lag.waiting_since.into_iter().chain([Wall(due_ms)]).min();
+                }
             }
-        }
-        lag.oldest = lag.waiting_since;
-        let mut failed = Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name)).limit(FAILED_MAX);
-        while let Some(Row { key: (.., stamp), value, .. }) = failed.next().await? {
-            let is_due = value.not_before_ms <= now.0;
-            lag.events += 1;
-            lag.due += u64::from(is_due);
-            // A redriven event has not failed yet, and may have been put off on purpose.
-            let redriven_since =
-                is_due.then_some(Wall(value.not_before_ms)).filter(|_| value.failed == 0);
-            let failed_since = (value.failed > 0).then_some(Wall(value.first_failed_ms));
-            lag.waiting_since = lag.waiting_since.into_iter().chain(redriven_since).min();
-            lag.oldest = lag.oldest.into_iter().chain(redriven_since).chain(failed_since).min();
-            if value.failed >= FAILURES_MIN && lag.failing.len() < FAILING_MAX {
-                lag.failing.push((id(stamp), value));
+            lag.oldest = lag.waiting_since;
+            let mut failed =
+                Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name)).limit(FAILED_MAX);
+            while let Some(Row { key: (.., stamp), value, .. }) = failed.next().await? {
+                let is_due = value.not_before_ms <= now.0;
+                lag.events += 1;
+                lag.due += u64::from(is_due);
+                // A redriven event has not failed yet, and may have been put off on purpose.
+                let redriven_since =
+                    is_due.then_some(Wall(value.not_before_ms)).filter(|_| value.failed == 0);
+                let failed_since = (value.failed > 0).then_some(Wall(value.first_failed_ms));
+                lag.waiting_since = lag.waiting_since.into_iter().chain(redriven_since).min();
+                lag.oldest = lag.oldest.into_iter().chain(redriven_since).chain(failed_since).min();
+                if value.failed >= FAILURES_MIN && lag.failing.len() < FAILING_MAX {
+                    lag.failing.push((id(stamp), value));
+                }
             }
-        }
-        // One of the unread ones may be due, and an autoscaler must not stop the last instance then.
-        lag.due += u64::from(failed.has_more());
-        if self.record.paused {
-            lag.due = 0;
-        }
-        Ok(lag)
+            // One of the unread ones may be due, and an autoscaler must not stop the last instance then.
+            lag.due += u64::from(failed.has_more());
+            if self.record.paused {
+                lag.due = 0;
+            }
+            Ok(lag)
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use crate::{
     upcast::Step,
 };
 use futures_util::FutureExt;
+use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{KeyRange, StoreFault, Watch};
 use std::{
     collections::HashMap,
@@ -184,16 +185,24 @@ impl Checker {
     ///
     /// # Errors
     /// When the store cannot be read, and has never been.
-    pub async fn subject(&self, topic: &str) -> Result<Option<Arc<Subject>>, Mismatch> {
-        self.find(topic, None).await
+    pub fn subject<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Arc<Subject>>, Mismatch>> {
+        Box::pin(async move { self.find(topic, None).await })
     }
 
     /// As [`Checker::subject`], for work that needs no store otherwise: fails rather than wait for one that is away.
     ///
     /// # Errors
     /// As [`Checker::subject`].
-    pub async fn subject_promptly(&self, topic: &str) -> Result<Option<Arc<Subject>>, Mismatch> {
-        self.find(topic, self.last_known.as_ref().map(|_| PATIENCE_WITHOUT_COPY)).await
+    pub fn subject_promptly<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Arc<Subject>>, Mismatch>> {
+        Box::pin(async move {
+            self.find(topic, self.last_known.as_ref().map(|_| PATIENCE_WITHOUT_COPY)).await
+        })
     }
 
     /// Whether `topic` may have an upcast step, by the cache alone. For a topic that is not cached the answer is yes, and

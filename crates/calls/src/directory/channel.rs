@@ -312,40 +312,44 @@ impl AppChannel {
     ///
     /// # Errors
     /// [`CallError`] when there is no response. An error status is returned as a response.
-    pub async fn send(
+    pub fn send(
         &self,
         request: Request<Body>,
         deadline: Deadline,
-    ) -> Result<Response<Body>, CallError> {
-        self.send_with(request, Timeouts::until(deadline)).await
+    ) -> BoxFuture<'_, Result<Response<Body>, CallError>> {
+        Box::pin(async move { self.send_with(request, Timeouts::until(deadline)).await })
     }
 
     /// Like [`AppChannel::send`], with explicit timeouts.
     ///
     /// # Errors
     /// [`CallError`] when there is no response.
-    pub async fn send_with(
+    pub fn send_with(
         &self,
         mut request: Request<Body>,
         timeouts: Timeouts,
-    ) -> Result<Response<Body>, CallError> {
-        strip_hop_by_hop(request.headers_mut());
-        self.exchange(&mut Outgoing::new(request).await, timeouts).await
+    ) -> BoxFuture<'_, Result<Response<Body>, CallError>> {
+        Box::pin(async move {
+            strip_hop_by_hop(request.headers_mut());
+            self.exchange(&mut Outgoing::new(request).await, timeouts).await
+        })
     }
 
     /// Like [`AppChannel::send_with`], for a request whose outcome counts as that of a call.
     ///
     /// # Errors
     /// [`CallError`] when there is no response.
-    pub async fn send_watched(
+    pub fn send_watched(
         &self,
         request: Request<Body>,
         timeouts: Timeouts,
-    ) -> Result<Response<Body>, CallError> {
-        let watched = self.begin_watch(request.headers());
-        let mut result = self.send_with(request, timeouts).await;
-        watched.into_iter().for_each(|it| it.end(&mut result));
-        result
+    ) -> BoxFuture<'_, Result<Response<Body>, CallError>> {
+        Box::pin(async move {
+            let watched = self.begin_watch(request.headers());
+            let mut result = self.send_with(request, timeouts).await;
+            watched.into_iter().for_each(|it| it.end(&mut result));
+            result
+        })
     }
 
     fn begin_watch(&self, headers: &http::HeaderMap) -> Option<Box<Watched>> {
@@ -528,71 +532,73 @@ impl AppChannel {
         Ok(response)
     }
 
-    pub(crate) async fn exchange(
-        &self,
-        request: &mut Outgoing,
+    pub(crate) fn exchange<'a>(
+        &'a self,
+        request: &'a mut Outgoing,
         timeouts: Timeouts,
-    ) -> Result<Response<Body>, CallError> {
-        self.add_headers(request);
-        let direct = self.peer.as_ref().and_then(PeerApp::route);
-        let pool = match &self.remote {
-            None => direct.map_or_else(|| self.pool(), DirectRoute::pool),
-            Some(remote) => {
-                let caller = request.info.as_deref().and_then(|info| info.caller.as_ref());
-                remote.pool(caller, &self.connections, &self.world)?
-            }
-        };
-        let permit = self.admission.enter(&*self.world, timeouts, pool.name()).await?;
-        if let Some(crate::invoke::Admitted(admitted)) = request.head.extensions.get() {
-            admitted.get_or_init(|| ());
-        }
-        let Some(peer) = &self.peer else {
-            let result = if request.head.method == http::Method::GET
-                && request.head.headers.contains_key(marks::UPGRADE)
-            {
-                Box::pin(pool.upgrade(request, timeouts, permit)).await
-            } else {
-                pool.exchange(request, timeouts, Some(permit)).await
+    ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
+        Box::pin(async move {
+            self.add_headers(request);
+            let direct = self.peer.as_ref().and_then(PeerApp::route);
+            let pool = match &self.remote {
+                None => direct.map_or_else(|| self.pool(), DirectRoute::pool),
+                Some(remote) => {
+                    let caller = request.info.as_deref().and_then(|info| info.caller.as_ref());
+                    remote.pool(caller, &self.connections, &self.world)?
+                }
             };
-            match &result {
-                Err(CallError::Connect { .. }) => self.note_closed(),
-                Ok(_) if self.closed.load().is_some() => self.closed.store(None),
-                _ => {}
+            let permit = self.admission.enter(&*self.world, timeouts, pool.name()).await?;
+            if let Some(crate::invoke::Admitted(admitted)) = request.head.extensions.get() {
+                admitted.get_or_init(|| ());
             }
-            return result;
-        };
-        // The peer may consume the request and report that the app received nothing; keep a copy for failover.
-        let spare = Spare::of(request, &peer.retry_memory);
-        // An instance that refuses a call for its requirements may still take all others.
-        let is_plain = !request.head.headers.contains_key(REQUIREMENTS);
-        peer.address(request, timeouts, &*self.world);
-        let refused = match pool.exchange(request, timeouts, Some(permit)).await {
-            Ok(response) => match peers::read(response, &*self.world) {
-                Ok(response) => return Ok(response),
-                Err(refused) => {
-                    if is_plain {
-                        peer.record_refusal(&refused, self.world.mono());
+            let Some(peer) = &self.peer else {
+                let result = if request.head.method == http::Method::GET
+                    && request.head.headers.contains_key(marks::UPGRADE)
+                {
+                    Box::pin(pool.upgrade(request, timeouts, permit)).await
+                } else {
+                    pool.exchange(request, timeouts, Some(permit)).await
+                };
+                match &result {
+                    Err(CallError::Connect { .. }) => self.note_closed(),
+                    Ok(_) if self.closed.load().is_some() => self.closed.store(None),
+                    _ => {}
+                }
+                return result;
+            };
+            // The peer may consume the request and report that the app received nothing; keep a copy for failover.
+            let spare = Spare::of(request, &peer.retry_memory);
+            // An instance that refuses a call for its requirements may still take all others.
+            let is_plain = !request.head.headers.contains_key(REQUIREMENTS);
+            peer.address(request, timeouts, &*self.world);
+            let refused = match pool.exchange(request, timeouts, Some(permit)).await {
+                Ok(response) => match peers::read(response, &*self.world) {
+                    Ok(response) => return Ok(response),
+                    Err(refused) => {
+                        if is_plain {
+                            peer.record_refusal(&refused, self.world.mono());
+                        }
+                        refused
                     }
-                    refused
+                },
+                Err(mut error) => {
+                    // A remote host that does not respond may recover soon, and discovery tracks its endpoints.
+                    if let Some(direct) = direct {
+                        direct.failed(&error);
+                    } else if self.remote.is_none() && peer.is_gone(&error) {
+                        self.set_healthy(false);
+                        error = CallError::Away { app: peer.app_id().to_owned() };
+                    }
+                    error
                 }
-            },
-            Err(mut error) => {
-                // A remote host that does not respond may recover soon, and discovery tracks its endpoints.
-                if let Some(direct) = direct {
-                    direct.failed(&error);
-                } else if self.remote.is_none() && peer.is_gone(&error) {
-                    self.set_healthy(false);
-                    error = CallError::Away { app: peer.app_id().to_owned() };
-                }
-                error
+            };
+            if refused.nothing_sent() {
+                *request = spare.restore();
+            } else {
+                peers::strip(request.headers_mut());
             }
-        };
-        if refused.nothing_sent() {
-            *request = spare.restore();
-        } else {
-            peers::strip(request.headers_mut());
-        }
-        Err(refused)
+            Err(refused)
+        })
     }
 
     /// Asks the remote runtime, as `caller`, for the app's protocol, and uses that protocol from now on. The runtime

@@ -110,13 +110,19 @@ impl Lookup {
     ///
     /// # Errors
     /// [`FindError`] when the source fails or times out.
-    pub async fn look(&self, app_id: &str, namespace: &str) -> Result<Found, FindError> {
-        let Some(source) = self.sources.source(app_id, namespace) else {
-            return Ok(Found { endpoints: Vec::new(), valid_for: None });
-        };
-        let deadline = Deadline::after(&*self.world, self.settings.discovery.look_within);
-        let found = within(&*self.world, deadline, source.find()).await;
-        found.unwrap_or_else(|_| Err(FindError("no answer in time".to_owned())))
+    pub fn look<'a>(
+        &'a self,
+        app_id: &'a str,
+        namespace: &'a str,
+    ) -> BoxFuture<'a, Result<Found, FindError>> {
+        Box::pin(async move {
+            let Some(source) = self.sources.source(app_id, namespace) else {
+                return Ok(Found { endpoints: Vec::new(), valid_for: None });
+            };
+            let deadline = Deadline::after(&*self.world, self.settings.discovery.look_within);
+            let found = within(&*self.world, deadline, source.find()).await;
+            found.unwrap_or_else(|_| Err(FindError("no answer in time".to_owned())))
+        })
     }
 
     /// Requests an early refresh, because a call is waiting for an app that has no instances.
@@ -246,24 +252,26 @@ impl ResolvedApp {
     }
 
     /// Waits for the first lookup to finish. Fails if no lookup has succeeded yet.
-    pub(crate) async fn settled(&self, deadline: Deadline) -> Result<(), CallError> {
-        let set = self.discovery.settled(deadline).await;
-        if set.found_at.is_some() {
-            return Ok(());
-        }
-        let reason = match &set.stale {
-            Some(error) => {
-                // Cut the backoff short for the next call.
-                self.discovery.refresh();
-                error.to_string()
+    pub(crate) fn settled(&self, deadline: Deadline) -> BoxFuture<'_, Result<(), CallError>> {
+        Box::pin(async move {
+            let set = self.discovery.settled(deadline).await;
+            if set.found_at.is_some() {
+                return Ok(());
             }
-            None => "name resolution has not answered in time".to_owned(),
-        };
-        let (app, namespace) = (self.app_id().to_owned(), self.namespace().to_owned());
-        let unconnected = lock(&self.source.unconnected).clone();
-        Err(match unconnected {
-            Some(endpoint) => CallError::NoRouteToPeer { app, endpoint, reason },
-            None => CallError::Unresolved { app, namespace, reason },
+            let reason = match &set.stale {
+                Some(error) => {
+                    // Cut the backoff short for the next call.
+                    self.discovery.refresh();
+                    error.to_string()
+                }
+                None => "name resolution has not answered in time".to_owned(),
+            };
+            let (app, namespace) = (self.app_id().to_owned(), self.namespace().to_owned());
+            let unconnected = lock(&self.source.unconnected).clone();
+            Err(match unconnected {
+                Some(endpoint) => CallError::NoRouteToPeer { app, endpoint, reason },
+                None => CallError::Unresolved { app, namespace, reason },
+            })
         })
     }
 }
@@ -290,36 +298,43 @@ const NO_CONNECTOR: &str = "this runtime has no identity that runtimes of other 
                             (see \"several hosts\" in the documentation)";
 
 impl ConnectedSource {
-    async fn look(&self) -> Result<Found, FindError> {
-        let found = self.source.find().await?;
-        let Some(directory) = self.directory.upgrade() else {
-            return Err(FindError("the lookup was cancelled".to_owned()));
-        };
-        let connector = directory.peer_connector();
-        drop(directory);
-        let unconnected = found.endpoints.first().filter(|_| connector.is_none());
-        *lock(&self.unconnected) = unconnected.map(|endpoint| endpoint.name.to_string());
-        let Some(connector) = connector else {
-            return match unconnected {
-                Some(_) => Err(FindError(NO_CONNECTOR.to_owned())),
-                None => Ok(found),
+    fn look(&self) -> BoxFuture<'_, Result<Found, FindError>> {
+        Box::pin(async move {
+            let found = self.source.find().await?;
+            let Some(directory) = self.directory.upgrade() else {
+                return Err(FindError("the lookup was cancelled".to_owned()));
             };
-        };
-        let failure = self.connect(&found.endpoints, &**connector).await;
-        let mut channels = lock(&self.channels);
-        let at = |name: &Arc<str>| found.endpoints.iter().find(|endpoint| endpoint.name == *name);
-        channels.retain(|name, (known, _)| at(name).is_some_and(|endpoint| endpoint.at == *known));
-        let connected = |endpoint: &Endpoint| {
-            let (_, channel) = channels.get(&endpoint.name)?;
-            Some(Endpoint { at: EndpointAddress::Channel(Arc::clone(channel)), ..endpoint.clone() })
-        };
-        let endpoints: Vec<Endpoint> = found.endpoints.iter().filter_map(connected).collect();
-        let valid_for = match failure {
-            Some(failure) if endpoints.is_empty() => return Err(FindError(failure)),
-            Some(_) => Some(found.valid_for.unwrap_or(CONNECT_RETRY).min(CONNECT_RETRY)),
-            None => found.valid_for,
-        };
-        Ok(Found { endpoints, valid_for })
+            let connector = directory.peer_connector();
+            drop(directory);
+            let unconnected = found.endpoints.first().filter(|_| connector.is_none());
+            *lock(&self.unconnected) = unconnected.map(|endpoint| endpoint.name.to_string());
+            let Some(connector) = connector else {
+                return match unconnected {
+                    Some(_) => Err(FindError(NO_CONNECTOR.to_owned())),
+                    None => Ok(found),
+                };
+            };
+            let failure = self.connect(&found.endpoints, &**connector).await;
+            let mut channels = lock(&self.channels);
+            let at =
+                |name: &Arc<str>| found.endpoints.iter().find(|endpoint| endpoint.name == *name);
+            channels
+                .retain(|name, (known, _)| at(name).is_some_and(|endpoint| endpoint.at == *known));
+            let connected = |endpoint: &Endpoint| {
+                let (_, channel) = channels.get(&endpoint.name)?;
+                Some(Endpoint {
+                    at: EndpointAddress::Channel(Arc::clone(channel)),
+                    ..endpoint.clone()
+                })
+            };
+            let endpoints: Vec<Endpoint> = found.endpoints.iter().filter_map(connected).collect();
+            let valid_for = match failure {
+                Some(failure) if endpoints.is_empty() => return Err(FindError(failure)),
+                Some(_) => Some(found.valid_for.unwrap_or(CONNECT_RETRY).min(CONNECT_RETRY)),
+                None => found.valid_for,
+            };
+            Ok(Found { endpoints, valid_for })
+        })
     }
 
     /// Connects to the endpoints that have no channel yet, and stores each channel as soon as it is made. Returns the

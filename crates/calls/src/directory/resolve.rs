@@ -103,7 +103,7 @@ impl Directory {
         if matches!(&known, Ok(Target::App(app)) if !app.channels().is_empty()) {
             return known;
         }
-        let settled = Box::pin(resolved.settled(deadline)).await;
+        let settled = resolved.settled(deadline).await;
         match (self.resolve(address, namespace), settled) {
             (Err(CallError::NotFound { .. }), Err(unknown)) => Err(unknown),
             (found, _) => found,

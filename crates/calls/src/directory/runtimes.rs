@@ -38,26 +38,38 @@ impl Directory {
     ///
     /// # Errors
     /// [`CallError`] when there is no answer.
-    pub async fn ask(&self, process: &str, name: &str, message: Bytes) -> Result<Bytes, CallError> {
-        if let Some(service) = self.service(name) {
-            return Ok(service.answer(message).await);
-        }
-        let channel = self
-            .runtimes
-            .load()
-            .get(process)
-            .cloned()
-            .ok_or_else(|| CallError::Away { app: process.to_owned() })?;
-        let request = Request::post(format!("/{name}"))
-            .body(body::full(message))
-            .map_err(|_| not_found(name, ""))?;
-        let response = channel.send_with(request, Timeouts::stream(Duration::MAX)).await?;
-        let broken =
-            |source| CallError::Broken { target: process.to_owned(), nothing_sent: false, source };
-        if !response.status().is_success() {
-            return Err(broken(format!("it answered {}", response.status()).into()));
-        }
-        body::collect(response.into_body(), usize::MAX).await.map_err(|error| broken(error.into()))
+    pub fn ask<'a>(
+        &'a self,
+        process: &'a str,
+        name: &'a str,
+        message: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, CallError>> {
+        Box::pin(async move {
+            if let Some(service) = self.service(name) {
+                return Ok(service.answer(message).await);
+            }
+            let channel = self
+                .runtimes
+                .load()
+                .get(process)
+                .cloned()
+                .ok_or_else(|| CallError::Away { app: process.to_owned() })?;
+            let request = Request::post(format!("/{name}"))
+                .body(body::full(message))
+                .map_err(|_| not_found(name, ""))?;
+            let response = channel.send_with(request, Timeouts::stream(Duration::MAX)).await?;
+            let broken = |source| CallError::Broken {
+                target: process.to_owned(),
+                nothing_sent: false,
+                source,
+            };
+            if !response.status().is_success() {
+                return Err(broken(format!("it answered {}", response.status()).into()));
+            }
+            body::collect(response.into_body(), usize::MAX)
+                .await
+                .map_err(|error| broken(error.into()))
+        })
     }
 
     /// Answers the message of another runtime for the service at `path`.

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{CallError, Phase, Timeouts};
 use http::HeaderValue;
-use outrigger_kernel::{Deadline, Mono, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use std::{
     collections::VecDeque,
     fmt, io,
@@ -185,8 +185,8 @@ impl Pool {
     }
 
     /// Checks whether something listens at the address.
-    pub(crate) async fn probe(&self) -> io::Result<()> {
-        self.connector.probe(&self.world).await
+    pub(crate) fn probe(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { self.connector.probe(&self.world).await })
     }
 
     /// A connection for one exchange: a pooled one, or a new one if there is none or if `fresh`. An exchange that is `critical`

@@ -1,6 +1,6 @@
 //! The system's resolver, with the last known addresses for when the name server does not answer (RFC 8767).
 
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use std::{
     collections::BTreeMap,
     io,
@@ -30,14 +30,20 @@ fn names() -> MutexGuard<'static, BTreeMap<String, Known>> {
 ///
 /// # Errors
 /// If the name does not exist, or has never been resolved and cannot be now.
-pub async fn resolve(host: &str, port: u16, world: &dyn World) -> io::Result<Vec<SocketAddr>> {
-    if let Ok(address) = host.parse() {
-        return Ok(vec![SocketAddr::new(address, port)]);
-    }
-    let name = (host.to_owned(), 0);
-    let lookup = async { Ok(tokio::net::lookup_host(name).await?.map(|at| at.ip()).collect()) };
-    let addresses = fresh_or_known(host, lookup, world).await?;
-    Ok(addresses.into_iter().map(|address| SocketAddr::new(address, port)).collect())
+pub fn resolve<'a>(
+    host: &'a str,
+    port: u16,
+    world: &'a dyn World,
+) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+    Box::pin(async move {
+        if let Ok(address) = host.parse() {
+            return Ok(vec![SocketAddr::new(address, port)]);
+        }
+        let name = (host.to_owned(), 0);
+        let lookup = async { Ok(tokio::net::lookup_host(name).await?.map(|at| at.ip()).collect()) };
+        let addresses = fresh_or_known(host, lookup, world).await?;
+        Ok(addresses.into_iter().map(|address| SocketAddr::new(address, port)).collect())
+    })
 }
 
 async fn fresh_or_known(

@@ -9,7 +9,7 @@ use crate::{Body, CallError, Target, body, http_client::Outgoing};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 use http_body::Frame;
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{BoxFuture, Deadline, World};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::time::Duration;
 
@@ -204,11 +204,16 @@ impl Invoker {
     ///
     /// # Errors
     /// [`CallError`] when there is no response; [`refused`] converts it into one.
-    pub async fn proxy(&self, mut call: Invocation<'_>) -> Result<Response<Body>, CallError> {
-        if let Some(budget) = call.headers.get(GRPC_TIMEOUT).and_then(parse_timeout) {
-            call.timeouts = call.timeouts.end_by(Deadline::after(self.world(), budget));
-        }
-        self.call(CallKind::Grpc, call).await
+    pub fn proxy<'a>(
+        &'a self,
+        mut call: Invocation<'a>,
+    ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
+        Box::pin(async move {
+            if let Some(budget) = call.headers.get(GRPC_TIMEOUT).and_then(parse_timeout) {
+                call.timeouts = call.timeouts.end_by(Deadline::after(self.world(), budget));
+            }
+            self.call(CallKind::Grpc, call).await
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{
 };
 use arc_swap::ArcSwap;
 use http::{Request, StatusCode, Uri};
-use outrigger_kernel::{Deadline, Mono, World};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, World};
 use std::{
     fmt,
     sync::{
@@ -57,24 +57,30 @@ impl DirectRoute {
     ///
     /// # Errors
     /// Why the route is closed.
-    pub async fn probe(&self, name: &str, deadline: Deadline) -> Result<(), String> {
-        let mut request = Request::new(body::empty());
-        let uri = Uri::try_from(format!("{}{name}", Self::PROBE_PATH));
-        *request.uri_mut() = uri.map_err(|error| error.to_string())?;
-        let (mut request, pool) = (Outgoing::new(request).await, self.pool());
-        let probed = match pool.exchange(&mut request, Timeouts::until(deadline), None).await {
-            Ok(response) if response.status() == StatusCode::NO_CONTENT => Ok(()),
-            Ok(_) => Err(format!("another runtime answers at {}", pool.name())),
-            Err(error) => Err(error.to_string()),
-        };
-        if probed.is_err() {
-            // The connections may be dead without being closed. Calls in flight keep theirs.
-            self.pool.store(Arc::new(new_pool(&self.address, &self.tls, &self.world)));
-        } else {
-            self.answered_at.store(self.world.mono().0.max(1), Ordering::Relaxed);
-        }
-        self.is_open.store(probed.is_ok(), Ordering::Relaxed);
-        probed
+    pub fn probe<'a>(
+        &'a self,
+        name: &'a str,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let mut request = Request::new(body::empty());
+            let uri = Uri::try_from(format!("{}{name}", Self::PROBE_PATH));
+            *request.uri_mut() = uri.map_err(|error| error.to_string())?;
+            let (mut request, pool) = (Outgoing::new(request).await, self.pool());
+            let probed = match pool.exchange(&mut request, Timeouts::until(deadline), None).await {
+                Ok(response) if response.status() == StatusCode::NO_CONTENT => Ok(()),
+                Ok(_) => Err(format!("another runtime answers at {}", pool.name())),
+                Err(error) => Err(error.to_string()),
+            };
+            if probed.is_err() {
+                // The connections may be dead without being closed. Calls in flight keep theirs.
+                self.pool.store(Arc::new(new_pool(&self.address, &self.tls, &self.world)));
+            } else {
+                self.answered_at.store(self.world.mono().0.max(1), Ordering::Relaxed);
+            }
+            self.is_open.store(probed.is_ok(), Ordering::Relaxed);
+            probed
+        })
     }
 
     /// Whether the runtime has answered the last probe.

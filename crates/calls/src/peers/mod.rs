@@ -35,7 +35,7 @@ use crate::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use outrigger_kernel::{
-    Deadline, Kind, Mono, Wall, World,
+    BoxFuture, Deadline, Kind, Mono, Wall, World,
     logical::{self, HybridStamp},
 };
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
@@ -304,7 +304,7 @@ impl Relay {
         request: Request<Body>,
         identity: Option<(&PeerIdentity, Option<String>)>,
     ) -> Response<Body> {
-        let forwarded = Box::pin(self.forward(request, identity)).await;
+        let forwarded = self.forward(request, identity).await;
         let mut answer = forwarded.unwrap_or_else(|error| refusal(&error));
         stamp(answer.headers_mut(), self.invoker.world());
         answer
@@ -323,77 +323,80 @@ impl Relay {
         refusal(error)
     }
 
-    async fn forward(
-        &self,
+    fn forward<'a>(
+        &'a self,
         request: Request<Body>,
-        identity: Option<(&PeerIdentity, Option<String>)>,
-    ) -> Result<Response<Body>, CallError> {
-        let (head, body) = request.into_parts();
-        let (headers, world) = (&head.headers, self.invoker.world());
-        observe_stamp(headers, world);
-        let [namespace, app_id] = parts(headers, &CALLEE)?.ok_or_else(|| unreadable(&CALLEE))?;
-        let (caller, operation) = match identity {
-            Some((identity, operation)) => {
-                if key(&app_id, &namespace) != key(&identity.app_id, &identity.namespace) {
-                    let reason = "the connection was made for another app";
-                    return Err(CallError::BadTarget { target: app_id, reason });
+        identity: Option<(&'a PeerIdentity, Option<String>)>,
+    ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
+        Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let (headers, world) = (&head.headers, self.invoker.world());
+            observe_stamp(headers, world);
+            let [namespace, app_id] =
+                parts(headers, &CALLEE)?.ok_or_else(|| unreadable(&CALLEE))?;
+            let (caller, operation) = match identity {
+                Some((identity, operation)) => {
+                    if key(&app_id, &namespace) != key(&identity.app_id, &identity.namespace) {
+                        let reason = "the connection was made for another app";
+                        return Err(CallError::BadTarget { target: app_id, reason });
+                    }
+                    (Some(identity.caller.clone()), operation)
                 }
-                (Some(identity.caller.clone()), operation)
+                None => {
+                    let caller = parts(headers, &CALLER)?;
+                    let caller = caller.map(|[trust_domain, namespace, app_id]| Caller {
+                        app_id,
+                        namespace,
+                        trust_domain,
+                    });
+                    (caller, parts(headers, &OPERATION)?.map(|[operation]| operation))
+                }
+            };
+            if app_id.is_empty() {
+                return self.directory.answer_runtime(head.uri.path(), body).await;
+            } else if headers.contains_key(PROTOCOL) {
+                return self.describe(&namespace, &app_id);
             }
-            None => {
-                let caller = parts(headers, &CALLER)?;
-                let caller = caller.map(|[trust_domain, namespace, app_id]| Caller {
-                    app_id,
-                    namespace,
-                    trust_domain,
-                });
-                (caller, parts(headers, &OPERATION)?.map(|[operation]| operation))
+            // The caller's process enforces the idle timeouts, and ends the call by cancelling it.
+            let mut timeouts = Timeouts::stream(Duration::MAX);
+            if let Some(due) = headers.get(DUE) {
+                let millis = due.to_str().ok().and_then(|text| text.parse().ok());
+                let left = Duration::from_millis(millis.ok_or_else(|| unreadable(&DUE))?);
+                timeouts = timeouts.answer_by(Deadline::after(world, left));
             }
-        };
-        if app_id.is_empty() {
-            return self.directory.answer_runtime(head.uri.path(), body).await;
-        } else if headers.contains_key(PROTOCOL) {
-            return self.describe(&namespace, &app_id);
-        }
-        // The caller's process enforces the idle timeouts, and ends the call by cancelling it.
-        let mut timeouts = Timeouts::stream(Duration::MAX);
-        if let Some(due) = headers.get(DUE) {
-            let millis = due.to_str().ok().and_then(|text| text.parse().ok());
-            let left = Duration::from_millis(millis.ok_or_else(|| unreadable(&DUE))?);
-            timeouts = timeouts.answer_by(Deadline::after(world, left));
-        }
-        let target = Target::App(self.directory.hosted(&app_id, &namespace)?);
-        let is_grpc = is_grpc(headers);
-        let parse = if is_grpc { CanonicalPath::parse_grpc } else { CanonicalPath::parse };
-        let path = parse(head.uri.path())?;
-        let operation = operation.as_deref().map(CanonicalPath::parse).transpose()?;
-        let started = world.mono();
-        let call = Invocation {
-            target: &target,
-            caller: caller.as_ref(),
-            method: head.method.clone(),
-            path: &path,
-            operation: operation.as_ref(),
-            query: head.uri.query(),
-            headers: head.headers,
-            edits: HeaderEdits { remove: &PEER_HEADERS, ..HeaderEdits::default() },
-            body,
-            policy: None,
-            // Only the caller's process retries an unreachable app.
-            reconnect: None,
-            timeouts,
-            alternates: None,
-            log: None,
-            is_sent_once: false,
-        };
-        let answer = match is_grpc {
-            true => self.invoker.proxy(call).await,
-            false => self.invoker.invoke(call).await,
-        };
-        self.report((caller.as_ref(), &app_id), &head.method, started, &answer);
-        let mut answer = answer?;
-        strip(answer.headers_mut());
-        Ok(answer)
+            let target = Target::App(self.directory.hosted(&app_id, &namespace)?);
+            let is_grpc = is_grpc(headers);
+            let parse = if is_grpc { CanonicalPath::parse_grpc } else { CanonicalPath::parse };
+            let path = parse(head.uri.path())?;
+            let operation = operation.as_deref().map(CanonicalPath::parse).transpose()?;
+            let started = world.mono();
+            let call = Invocation {
+                target: &target,
+                caller: caller.as_ref(),
+                method: head.method.clone(),
+                path: &path,
+                operation: operation.as_ref(),
+                query: head.uri.query(),
+                headers: head.headers,
+                edits: HeaderEdits { remove: &PEER_HEADERS, ..HeaderEdits::default() },
+                body,
+                policy: None,
+                // Only the caller's process retries an unreachable app.
+                reconnect: None,
+                timeouts,
+                alternates: None,
+                log: None,
+                is_sent_once: false,
+            };
+            let answer = match is_grpc {
+                true => self.invoker.proxy(call).await,
+                false => self.invoker.invoke(call).await,
+            };
+            self.report((caller.as_ref(), &app_id), &head.method, started, &answer);
+            let mut answer = answer?;
+            strip(answer.headers_mut());
+            Ok(answer)
+        })
     }
 
     /// Responds to a describe request with the app's protocol and the wall clock.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{SESSION_TTL_MAX, SESSION_TTL_MIN, SessionError};
 use futures_util::future::{try_join_all, try_join4};
-use outrigger_kernel::{Deadline, Mono, Wall, within};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, within};
 use outrigger_keyspace::{StoreFault, TransactError, Tx, Watch};
 use std::{
     collections::BTreeSet,
@@ -126,49 +126,51 @@ impl Groups {
     ///
     /// # Errors
     /// [`GroupError::Replaced`] if another member has taken over the name; see [`GroupError`].
-    pub async fn join(
-        &self,
-        joining: &Joining,
+    pub fn join<'a>(
+        &'a self,
+        joining: &'a Joining,
         wait: Duration,
         deadline: Deadline,
-    ) -> Result<Assignment, GroupError> {
-        joining.check()?;
-        let busy = !joining.running.is_empty();
-        let retrying = async {
-            let (world, mut session, mut wait) =
-                (self.space.world(), joining.session.clone(), wait);
-            loop {
-                let result = self.join_as(joining, session.as_deref(), wait, deadline).await;
-                if deadline.expired(world.mono()) {
-                    return result;
-                }
-                match result {
-                    Err(GroupError::Store(fault)) if busy && fault.is_transient() => {
-                        world.sleep(RETRY_AFTER).await;
+    ) -> BoxFuture<'a, Result<Assignment, GroupError>> {
+        Box::pin(async move {
+            joining.check()?;
+            let busy = !joining.running.is_empty();
+            let retrying = async {
+                let (world, mut session, mut wait) =
+                    (self.space.world(), joining.session.clone(), wait);
+                loop {
+                    let result = self.join_as(joining, session.as_deref(), wait, deadline).await;
+                    if deadline.expired(world.mono()) {
+                        return result;
                     }
-                    // The store was slow. Renew again, so that the member has time to start its slots or to call again.
-                    Ok(assignment)
-                        if assignment.stop.is_empty()
-                            && self.sessions.is_nearly_lost(&assignment.session) =>
-                    {
-                        (session, wait) = (Some(assignment.session), Duration::ZERO);
+                    match result {
+                        Err(GroupError::Store(fault)) if busy && fault.is_transient() => {
+                            world.sleep(RETRY_AFTER).await;
+                        }
+                        // The store was slow. Renew again, so that the member has time to start its slots or to call again.
+                        Ok(assignment)
+                            if assignment.stop.is_empty()
+                                && self.sessions.is_nearly_lost(&assignment.session) =>
+                        {
+                            (session, wait) = (Some(assignment.session), Duration::ZERO);
+                        }
+                        result => return result,
                     }
-                    result => return result,
                 }
-            }
-        };
-        let Some(session) = joining.session.as_ref().filter(|_| busy) else {
-            return retrying.await;
-        };
-        let confirmed = self.sessions.while_relied_on(session, retrying).await;
-        confirmed.unwrap_or_else(|| {
-            tracing::warn!(
-                group = joining.group,
-                member = joining.member,
-                "a member is told to stop: its store does not confirm its membership"
-            );
-            let (session, stop) = (session.clone(), joining.running.clone());
-            Ok(Assignment { session, slots: joining.slots, stop, ..Assignment::default() })
+            };
+            let Some(session) = joining.session.as_ref().filter(|_| busy) else {
+                return retrying.await;
+            };
+            let confirmed = self.sessions.while_relied_on(session, retrying).await;
+            confirmed.unwrap_or_else(|| {
+                tracing::warn!(
+                    group = joining.group,
+                    member = joining.member,
+                    "a member is told to stop: its store does not confirm its membership"
+                );
+                let (session, stop) = (session.clone(), joining.running.clone());
+                Ok(Assignment { session, slots: joining.slots, stop, ..Assignment::default() })
+            })
         })
     }
 

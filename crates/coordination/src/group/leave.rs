@@ -6,7 +6,7 @@ use super::{
     state::{GroupState, is_overdue},
     tables::{GROUPS, MEMBERS, SLOTS, SlotRow},
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{Direction, Level, TransactError, Tx};
 
 impl Groups {
@@ -37,38 +37,42 @@ impl Groups {
     ///
     /// # Errors
     /// When the store cannot be read or written. The membership ends by itself then.
-    pub async fn leave(
-        &self,
-        group: &str,
-        session: &str,
+    pub fn leave<'a>(
+        &'a self,
+        group: &'a str,
+        session: &'a str,
         deadline: Deadline,
-    ) -> Result<bool, GroupError> {
-        check_name(group)?;
-        let Some(member) = self.sessions.status(session, deadline).await? else { return Ok(false) };
-        let key = (self.store(), group.to_owned(), member.name);
-        let is_member = async |tx: &Tx| {
-            Ok(tx.get(&MEMBERS, &key).await?.is_some_and(|(row, _)| row.session == session))
-        };
-        if !self.transact(deadline, async |tx: Tx| is_member(&tx).await).await?.0 {
-            return Ok(false);
-        }
-        // Close the session first, so that the member can take no more slots. Its slots are free from here on; the
-        // commit below wakes the other members.
-        self.sessions.close(session, deadline).await?;
-        let own = self.slots_of(group, session).await?;
-        let body = async |tx: Tx| {
-            tx.making_room();
-            self.free(&tx, group, session, &own).await?;
-            if is_member(&tx).await? {
-                tx.delete(&MEMBERS, &key);
+    ) -> BoxFuture<'a, Result<bool, GroupError>> {
+        Box::pin(async move {
+            check_name(group)?;
+            let Some(member) = self.sessions.status(session, deadline).await? else {
+                return Ok(false);
+            };
+            let key = (self.store(), group.to_owned(), member.name);
+            let is_member = async |tx: &Tx| {
+                Ok(tx.get(&MEMBERS, &key).await?.is_some_and(|(row, _)| row.session == session))
+            };
+            if !self.transact(deadline, async |tx: Tx| is_member(&tx).await).await?.0 {
+                return Ok(false);
             }
-            if own.is_empty() {
-                self.touch(&tx, group).await?;
-            }
-            Ok(())
-        };
-        self.transact(deadline, body).await?;
-        Ok(true)
+            // Close the session first, so that the member can take no more slots. Its slots are free from here on; the
+            // commit below wakes the other members.
+            self.sessions.close(session, deadline).await?;
+            let own = self.slots_of(group, session).await?;
+            let body = async |tx: Tx| {
+                tx.making_room();
+                self.free(&tx, group, session, &own).await?;
+                if is_member(&tx).await? {
+                    tx.delete(&MEMBERS, &key);
+                }
+                if own.is_empty() {
+                    self.touch(&tx, group).await?;
+                }
+                Ok(())
+            };
+            self.transact(deadline, body).await?;
+            Ok(true)
+        })
     }
 
     /// Changes the number of slots. Growing halves the widest ranges at once, and both halves keep the owner. Shrinking

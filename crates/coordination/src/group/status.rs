@@ -4,7 +4,7 @@ use super::{
     COMMIT_TIMEOUT, GroupError, Groups, Owned, check_name, ranges, state::GroupState, tables::SLOTS,
 };
 use crate::names::names;
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::{TransactError, Tx};
 
 /// The status of a slot.
@@ -88,13 +88,19 @@ impl Groups {
     ///
     /// # Errors
     /// [`GroupError::NotFound`] if the group does not exist; an invalid name; store errors.
-    pub async fn status(&self, group: &str, deadline: Deadline) -> Result<GroupStatus, GroupError> {
-        check_name(group)?;
-        let state = self.state(group, deadline).await?;
-        if state.slots.is_empty() {
-            return Err(GroupError::NotFound(group.to_owned()));
-        }
-        Ok(GroupStatus::of(&state))
+    pub fn status<'a>(
+        &'a self,
+        group: &'a str,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<GroupStatus, GroupError>> {
+        Box::pin(async move {
+            check_name(group)?;
+            let state = self.state(group, deadline).await?;
+            if state.slots.is_empty() {
+                return Err(GroupError::NotFound(group.to_owned()));
+            }
+            Ok(GroupStatus::of(&state))
+        })
     }
 
     /// Long-polls the status: returns when its [`GroupStatus::revision`] differs from `seen`, or at `until`. For
@@ -102,20 +108,23 @@ impl Groups {
     ///
     /// # Errors
     /// As [`Groups::status`].
-    pub async fn observe(
-        &self,
-        group: &str,
+    pub fn observe<'a>(
+        &'a self,
+        group: &'a str,
         seen: u64,
         until: Deadline,
-    ) -> Result<GroupStatus, GroupError> {
-        let world = &**self.space.world();
-        let mut changes = self.space.watch(SLOTS.range(&(self.store(), group.to_owned())));
-        loop {
-            let status = self.status(group, Deadline::after(world, COMMIT_TIMEOUT)).await?;
-            if status.revision != seen || within(world, until, changes.changed()).await.is_err() {
-                return Ok(status);
+    ) -> BoxFuture<'a, Result<GroupStatus, GroupError>> {
+        Box::pin(async move {
+            let world = &**self.space.world();
+            let mut changes = self.space.watch(SLOTS.range(&(self.store(), group.to_owned())));
+            loop {
+                let status = self.status(group, Deadline::after(world, COMMIT_TIMEOUT)).await?;
+                if status.revision != seen || within(world, until, changes.changed()).await.is_err()
+                {
+                    return Ok(status);
+                }
             }
-        }
+        })
     }
 
     /// Whether a live member owns `slot` in `epoch`. Call it in the transaction that depends on the result.

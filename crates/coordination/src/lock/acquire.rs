@@ -6,7 +6,7 @@ use super::{
     tables::{AT_ONCE, IndexRow, OWNER_WAITS, WAITERS, WAITS, WaiterRow},
     upgrade,
 };
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_keyspace::{Record, Stamp, TransactError, Tx, Write};
 use std::{
     sync::{Arc, OnceLock},
@@ -42,15 +42,17 @@ impl Locks {
     ///
     /// # Errors
     /// See [`LockError`].
-    pub async fn try_acquire(
-        &self,
-        request: &LockRequest,
+    pub fn try_acquire<'a>(
+        &'a self,
+        request: &'a LockRequest,
         deadline: Deadline,
-    ) -> Result<Option<Held>, LockError> {
-        request.check()?;
-        let pending = PendingRequest::new(self, request);
-        let result = self.submit(request, &pending, None, deadline).await;
-        pending.finish(result)
+    ) -> BoxFuture<'a, Result<Option<Held>, LockError>> {
+        Box::pin(async move {
+            request.check()?;
+            let pending = PendingRequest::new(self, request);
+            let result = self.submit(request, &pending, None, deadline).await;
+            pending.finish(result)
+        })
     }
 
     /// Acquires the lock, waiting in its queue until `deadline`. Dropping the future leaves the queue, and releases the lock
@@ -58,25 +60,27 @@ impl Locks {
     ///
     /// # Errors
     /// [`LockError::TimedOut`] if it was not granted by `deadline`, [`LockError::Deadlock`] if it never would be.
-    pub async fn acquire(
-        &self,
-        request: &LockRequest,
+    pub fn acquire<'a>(
+        &'a self,
+        request: &'a LockRequest,
         deadline: Deadline,
-    ) -> Result<Held, LockError> {
-        // Try without a queue entry first: most locks are free.
-        if let Some(held) = self.try_acquire(request, deadline).await? {
-            return Ok(held);
-        }
-        let world = &**self.space.world();
-        let deadline = deadline.earliest(Deadline::after(world, WAIT_MAX));
-        loop {
-            if let Some(held) = self.wait_in_queue(request, deadline).await? {
+    ) -> BoxFuture<'a, Result<Held, LockError>> {
+        Box::pin(async move {
+            // Try without a queue entry first: most locks are free.
+            if let Some(held) = self.try_acquire(request, deadline).await? {
                 return Ok(held);
             }
-            if deadline.expired(world.mono()) {
-                return Err(LockError::TimedOut);
+            let world = &**self.space.world();
+            let deadline = deadline.earliest(Deadline::after(world, WAIT_MAX));
+            loop {
+                if let Some(held) = self.wait_in_queue(request, deadline).await? {
+                    return Ok(held);
+                }
+                if deadline.expired(world.mono()) {
+                    return Err(LockError::TimedOut);
+                }
             }
-        }
+        })
     }
 
     pub(super) async fn submit(

@@ -4,7 +4,7 @@ use super::{
     Held, LockError, Locks, check_names, check_ttl,
     state::{HolderEntry, LockState},
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Tx;
 use std::time::Duration;
 
@@ -30,30 +30,32 @@ impl Locks {
     ///
     /// # Errors
     /// When the store cannot be read or written, or a name is invalid.
-    pub async fn release(
-        &self,
-        resource: &str,
-        owner: &str,
+    pub fn release<'a>(
+        &'a self,
+        resource: &'a str,
+        owner: &'a str,
         token: Option<u64>,
         deadline: Deadline,
-    ) -> Result<Released, LockError> {
-        check_names(resource, owner)?;
-        let body = async |tx: Tx| {
-            // A release must succeed even in a full store.
-            tx.making_room();
-            let mut state = LockState::read_with_next(self, &tx, resource).await?;
-            if state.holders.is_empty() {
-                return Ok(Released::NotHeld);
-            }
-            let Some(holder) = find(&state, owner, token) else {
-                return Ok(Released::HeldByOthers);
+    ) -> BoxFuture<'a, Result<Released, LockError>> {
+        Box::pin(async move {
+            check_names(resource, owner)?;
+            let body = async |tx: Tx| {
+                // A release must succeed even in a full store.
+                tx.making_room();
+                let mut state = LockState::read_with_next(self, &tx, resource).await?;
+                if state.holders.is_empty() {
+                    return Ok(Released::NotHeld);
+                }
+                let Some(holder) = find(&state, owner, token) else {
+                    return Ok(Released::HeldByOthers);
+                };
+                Ok(match state.release(holder).await? {
+                    0 => Released::Free,
+                    depth => Released::Still { depth },
+                })
             };
-            Ok(match state.release(holder).await? {
-                0 => Released::Free,
-                depth => Released::Still { depth },
-            })
-        };
-        Ok(self.transact(deadline, body).await?.0)
+            Ok(self.transact(deadline, body).await?.0)
+        })
     }
 
     /// Extends the lock to `ttl` from now. `None` if `owner` does not hold it (with `token`, if that is given): another
@@ -61,30 +63,32 @@ impl Locks {
     ///
     /// # Errors
     /// When the store cannot be read or written, or a name or the lifetime is invalid.
-    pub async fn renew(
-        &self,
-        resource: &str,
-        owner: &str,
+    pub fn renew<'a>(
+        &'a self,
+        resource: &'a str,
+        owner: &'a str,
         token: Option<u64>,
         ttl: Duration,
         deadline: Deadline,
-    ) -> Result<Option<Held>, LockError> {
-        check_names(resource, owner)?;
-        check_ttl(ttl)?;
-        let body = async |tx: Tx| {
-            let mut state = LockState::read(self, &tx, resource).await?;
-            let Some(mut holder) = find(&state, owner, token) else { return Ok(None) };
-            if !holder.row.session.is_empty() {
-                return Ok(Some(Held::of(&holder)));
-            }
-            holder.row.token = holder.token;
-            holder.row.ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-            holder.expires_at = state.now.plus(ttl);
-            let held = Held::of(&holder);
-            state.put_holder(holder);
-            Ok(Some(held))
-        };
-        Ok(self.transact(deadline, body).await?.0)
+    ) -> BoxFuture<'a, Result<Option<Held>, LockError>> {
+        Box::pin(async move {
+            check_names(resource, owner)?;
+            check_ttl(ttl)?;
+            let body = async |tx: Tx| {
+                let mut state = LockState::read(self, &tx, resource).await?;
+                let Some(mut holder) = find(&state, owner, token) else { return Ok(None) };
+                if !holder.row.session.is_empty() {
+                    return Ok(Some(Held::of(&holder)));
+                }
+                holder.row.token = holder.token;
+                holder.row.ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+                holder.expires_at = state.now.plus(ttl);
+                let held = Held::of(&holder);
+                state.put_holder(holder);
+                Ok(Some(held))
+            };
+            Ok(self.transact(deadline, body).await?.0)
+        })
     }
 
     /// Forcibly releases the lock from all its holders, for operators. Returns the number of holders. Their tokens are

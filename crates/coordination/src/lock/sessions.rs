@@ -7,7 +7,7 @@
 
 use super::{LockError, LockRequest, Locks, state::LockState, tables::SESSION_LOCKS};
 use crate::{Session, SessionError};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{Direction, KeyRange, Level, Tx};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,30 +24,38 @@ impl Locks {
     ///
     /// # Errors
     /// As for [`crate::Sessions::open`].
-    pub async fn open_session(
-        &self,
-        name: &str,
+    pub fn open_session<'a>(
+        &'a self,
+        name: &'a str,
         ttl: Duration,
         deadline: Deadline,
-    ) -> Result<Session, SessionError> {
-        let session = self.sessions.open(name, ttl, deadline).await?;
-        if let Err(error) = self.remove_ended_sessions().await {
-            tracing::debug!(%error, "locks of ended sessions could not be removed; the next session to open retries");
-        }
-        Ok(session)
+    ) -> BoxFuture<'a, Result<Session, SessionError>> {
+        Box::pin(async move {
+            let session = self.sessions.open(name, ttl, deadline).await?;
+            if let Err(error) = self.remove_ended_sessions().await {
+                tracing::debug!(%error, "locks of ended sessions could not be removed; the next session to open retries");
+            }
+            Ok(session)
+        })
     }
 
     /// Ends a session, and releases all locks held under it. Returns whether it was still alive.
     ///
     /// # Errors
     /// When the store could not be read or written.
-    pub async fn close_session(&self, id: &str, deadline: Deadline) -> Result<bool, SessionError> {
-        let was_alive = self.sessions.close(id, deadline).await?;
-        if let Err(error) = self.release_session_locks(id, deadline).await {
-            // The locks are free anyway, and are granted when the session would have expired.
-            tracing::debug!(%error, "locks of a closed session could not be removed yet");
-        }
-        Ok(was_alive)
+    pub fn close_session<'a>(
+        &'a self,
+        id: &'a str,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<bool, SessionError>> {
+        Box::pin(async move {
+            let was_alive = self.sessions.close(id, deadline).await?;
+            if let Err(error) = self.release_session_locks(id, deadline).await {
+                // The locks are free anyway, and are granted when the session would have expired.
+                tracing::debug!(%error, "locks of a closed session could not be removed yet");
+            }
+            Ok(was_alive)
+        })
     }
 
     /// When the session of `request` expires, if it has one, as a deadline on the monotonic clock.

@@ -6,7 +6,7 @@ use super::{
     tables::{HOLDERS, HolderRow, WAITERS},
 };
 use crate::names::names;
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::Tx;
 use std::time::Duration;
 
@@ -57,18 +57,24 @@ impl Locks {
     ///
     /// # Errors
     /// When the store cannot be read, or the name is invalid.
-    pub async fn status(&self, resource: &str, waiting: usize) -> Result<LockStatus, LockError> {
-        check_names(resource, "-")?;
-        let deadline = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
-        let body = async |tx: Tx| {
-            let state = LockState::read(self, &tx, resource).await?;
-            let waiters = state.waiters(waiting.clamp(1, WAITING_MAX)).await?;
-            let waiting = waiters.into_iter().take(waiting).map(|(_, row)| row.owner).collect();
-            let mut holders: Vec<Holder> = state.holders.iter().map(Holder::of).collect();
-            holders.sort_by_key(|holder| holder.token);
-            Ok(LockStatus { holders, waiting })
-        };
-        Ok(self.transact(deadline, body).await?.0)
+    pub fn status<'a>(
+        &'a self,
+        resource: &'a str,
+        waiting: usize,
+    ) -> BoxFuture<'a, Result<LockStatus, LockError>> {
+        Box::pin(async move {
+            check_names(resource, "-")?;
+            let deadline = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
+            let body = async |tx: Tx| {
+                let state = LockState::read(self, &tx, resource).await?;
+                let waiters = state.waiters(waiting.clamp(1, WAITING_MAX)).await?;
+                let waiting = waiters.into_iter().take(waiting).map(|(_, row)| row.owner).collect();
+                let mut holders: Vec<Holder> = state.holders.iter().map(Holder::of).collect();
+                holders.sort_by_key(|holder| holder.token);
+                Ok(LockStatus { holders, waiting })
+            };
+            Ok(self.transact(deadline, body).await?.0)
+        })
     }
 
     /// Long-polls the status: returns when the lock's greatest token differs from `seen`, or at `deadline`. An expiry

@@ -5,7 +5,7 @@ use super::{
     SessionError, Sessions,
     tables::{SESSIONS, SessionRow},
 };
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_keyspace::{ReadError, Space, StoreFault, TransactError, Tx, Watch};
 use std::time::Duration;
 
@@ -54,25 +54,27 @@ impl Sessions {
     ///
     /// # Errors
     /// When the name or the lifetime is invalid, there are too many sessions, or the store fails.
-    pub async fn open(
-        &self,
-        name: &str,
+    pub fn open<'a>(
+        &'a self,
+        name: &'a str,
         ttl: Duration,
         deadline: Deadline,
-    ) -> Result<Session, SessionError> {
-        if !(1..=SESSION_NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(SessionError::Name(name.len()));
-        }
-        if !(SESSION_TTL_MIN..=SESSION_TTL_MAX).contains(&ttl) {
-            return Err(SessionError::Ttl(ttl));
-        }
-        let all = SESSIONS.range(&(self.store(),));
-        if !self.capacity.reserve(&self.space, all, 1, SESSIONS_MAX).await? {
-            return Err(SessionError::TooMany);
-        }
-        let world = self.space.world();
-        let id = format!("{:016x}{:016x}", world.random(), world.random());
-        self.store_as(id, name, ttl, deadline).await
+    ) -> BoxFuture<'a, Result<Session, SessionError>> {
+        Box::pin(async move {
+            if !(1..=SESSION_NAME_BYTES_MAX).contains(&name.len()) {
+                return Err(SessionError::Name(name.len()));
+            }
+            if !(SESSION_TTL_MIN..=SESSION_TTL_MAX).contains(&ttl) {
+                return Err(SessionError::Ttl(ttl));
+            }
+            let all = SESSIONS.range(&(self.store(),));
+            if !self.capacity.reserve(&self.space, all, 1, SESSIONS_MAX).await? {
+                return Err(SessionError::TooMany);
+            }
+            let world = self.space.world();
+            let id = format!("{:016x}{:016x}", world.random(), world.random());
+            self.store_as(id, name, ttl, deadline).await
+        })
     }
 
     /// Opens a session of this process again after it has expired, with the same id and a new token. That suits a
@@ -128,33 +130,37 @@ impl Sessions {
     ///
     /// # Errors
     /// When the store could not be read or written. Some may have been renewed then.
-    pub async fn renew_many(
-        &self,
-        ids: &[&str],
+    pub fn renew_many<'a>(
+        &'a self,
+        ids: &'a [&'a str],
         deadline: Deadline,
-    ) -> Result<Vec<Option<Alive>>, SessionError> {
-        let mut renewed: Vec<Option<Alive>> = Vec::with_capacity(ids.len());
-        for chunk in ids.chunks(RENEWED_PER_COMMIT) {
-            let body = async |tx: Tx| {
-                // Allowed even in a full store: the write is small, and everything that depends on the sessions would
-                // be lost.
-                tx.making_room();
-                let mut all = Vec::with_capacity(chunk.len());
-                for id in chunk {
-                    all.push(self.renew_one(&tx, id).await?);
+    ) -> BoxFuture<'a, Result<Vec<Option<Alive>>, SessionError>> {
+        Box::pin(async move {
+            let mut renewed: Vec<Option<Alive>> = Vec::with_capacity(ids.len());
+            for chunk in ids.chunks(RENEWED_PER_COMMIT) {
+                let body = async |tx: Tx| {
+                    // Allowed even in a full store: the write is small, and everything that depends on the sessions would
+                    // be lost.
+                    tx.making_room();
+                    let mut all = Vec::with_capacity(chunk.len());
+                    for id in chunk {
+                        all.push(self.renew_one(&tx, id).await?);
+                    }
+                    Ok(all)
+                };
+                let sent_at = self.space.world().mono();
+                for (id, alive) in
+                    chunk.iter().zip(transact(&self.relaxed, deadline, body).await?.0)
+                {
+                    match alive {
+                        Some((ttl, alive)) => self.leases.write(id, ttl, sent_at, alive),
+                        None => drop(self.leases.with(id, |lease| lease.renewed(sent_at, None))),
+                    }
+                    renewed.push(alive.map(|(_, alive)| alive));
                 }
-                Ok(all)
-            };
-            let sent_at = self.space.world().mono();
-            for (id, alive) in chunk.iter().zip(transact(&self.relaxed, deadline, body).await?.0) {
-                match alive {
-                    Some((ttl, alive)) => self.leases.write(id, ttl, sent_at, alive),
-                    None => drop(self.leases.with(id, |lease| lease.renewed(sent_at, None))),
-                }
-                renewed.push(alive.map(|(_, alive)| alive));
             }
-        }
-        Ok(renewed)
+            Ok(renewed)
+        })
     }
 
     /// Renews a session in `tx`. Returns its lifetime, token and expiry.
@@ -171,35 +177,43 @@ impl Sessions {
     ///
     /// # Errors
     /// When the store could not be read or written.
-    pub async fn close(&self, id: &str, deadline: Deadline) -> Result<bool, SessionError> {
-        let body = async |tx: Tx| {
-            tx.making_room();
-            let was_alive = self.row(&tx, id).await?.is_some();
-            if was_alive {
-                tx.delete(&SESSIONS, &(self.store(), id.to_owned()));
-            }
-            Ok(was_alive)
-        };
-        Ok(transact(&self.space, deadline, body).await?.0)
+    pub fn close<'a>(
+        &'a self,
+        id: &'a str,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<bool, SessionError>> {
+        Box::pin(async move {
+            let body = async |tx: Tx| {
+                tx.making_room();
+                let was_alive = self.row(&tx, id).await?.is_some();
+                if was_alive {
+                    tx.delete(&SESSIONS, &(self.store(), id.to_owned()));
+                }
+                Ok(was_alive)
+            };
+            Ok(transact(&self.space, deadline, body).await?.0)
+        })
     }
 
     /// The status of the session; `None` if it has ended.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn status(
-        &self,
-        id: &str,
+    pub fn status<'a>(
+        &'a self,
+        id: &'a str,
         deadline: Deadline,
-    ) -> Result<Option<SessionStatus>, SessionError> {
-        let body = async |tx: Tx| self.row(&tx, id).await;
-        let (row, _) = transact(&self.space, deadline, body).await?;
-        Ok(row.map(|(row, alive)| SessionStatus {
-            ttl: Duration::from_millis(row.ttl_ms),
-            since: Wall(row.since_ms),
-            name: row.name,
-            alive,
-        }))
+    ) -> BoxFuture<'a, Result<Option<SessionStatus>, SessionError>> {
+        Box::pin(async move {
+            let body = async |tx: Tx| self.row(&tx, id).await;
+            let (row, _) = transact(&self.space, deadline, body).await?;
+            Ok(row.map(|(row, alive)| SessionStatus {
+                ttl: Duration::from_millis(row.ttl_ms),
+                since: Wall(row.since_ms),
+                name: row.name,
+                alive,
+            }))
+        })
     }
 
     /// Reads whether the session is alive, within a transaction on the same key space, which then commits only if the

@@ -28,7 +28,7 @@ use http::{HeaderMap, Method, StatusCode, header};
 use outrigger_calls::{
     Body, CallError, CanonicalPath, Invocation, body, split_invocation, strip_hop_by_hop,
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline};
 use serde_json::json;
 use std::{fmt, sync::Arc};
 
@@ -159,7 +159,17 @@ impl<'a> HttpCall<'a> {
     }
 
     /// Makes the call. A response is returned whatever its status.
-    pub async fn send(
+    pub fn send(
+        self,
+        address: &'a str,
+        path: &'a str,
+        headers: HeaderMap,
+        body: Body,
+    ) -> BoxFuture<'a, Result<Reply, Fault>> {
+        Box::pin(self.resolve_and_send(address, path, headers, body))
+    }
+
+    async fn resolve_and_send(
         self,
         address: &str,
         path: &str,
@@ -176,7 +186,8 @@ impl<'a> HttpCall<'a> {
         let mut answer = match CanonicalPath::parse(path) {
             Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
             Ok(path) if callee.is_grpc_app() => {
-                send_to_grpc(x, address, &callee, &path, &headers, body).await
+                // Boxed, to keep the future small for HTTP apps, which are most.
+                Box::pin(send_to_grpc(x, address, &callee, &path, &headers, body)).await
             }
             Ok(path) => {
                 let fallback_targets =

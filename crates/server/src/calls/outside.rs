@@ -87,21 +87,28 @@ impl Alternates for MarkedTargets<'_> {
     }
 }
 
-impl OutsideCall<'_> {
+impl<'a> OutsideCall<'a> {
     /// Makes the call as the app of `host`. A response is returned whatever its status.
     ///
     /// # Errors
     /// When there is none.
-    pub async fn send(self, host: &Arc<Host>, trace: &Trace) -> Result<Reply, CallError> {
+    pub fn send(
+        self,
+        host: &'a Arc<Host>,
+        trace: &'a Trace,
+    ) -> BoxFuture<'a, Result<Reply, CallError>> {
+        Box::pin(self.resolve_and_send(host, trace))
+    }
+
+    async fn resolve_and_send(self, host: &Arc<Host>, trace: &Trace) -> Result<Reply, CallError> {
         let Self { backend, path, is_grpc, method, .. } = self;
         let callee = resolve_backend(host, backend, &self.headers).await;
         if !is_grpc && callee.as_ref().is_ok_and(|it| it.is_grpc_app()) {
             let deadline = self.timeouts.ends(&*host.world);
             let call =
                 HttpCall::new(host, trace, (&method, self.query.unwrap_or_default()), deadline);
-            return Box::pin(call.send(backend, path.as_str(), self.headers, self.body))
-                .await
-                .map_err(|fault| {
+            return call.send(backend, path.as_str(), self.headers, self.body).await.map_err(
+                |fault| {
                     let code =
                         grpc::Code::from_number(fault.grpc() as u8).unwrap_or(grpc::Code::Unknown);
                     let kind = if code == grpc::Code::DeadlineExceeded {
@@ -116,7 +123,8 @@ impl OutsideCall<'_> {
                         reason: fault.message().to_owned(),
                         advice: Vec::new(),
                     }
-                });
+                },
+            );
         }
         let mut observed =
             ObservedCall::begin(host, trace, backend, (method.as_str(), self.operation));
@@ -138,11 +146,8 @@ impl OutsideCall<'_> {
             alternates: Some(&targets),
             ..defaults
         };
-        let answer = if is_grpc {
-            Box::pin(host.invoker.proxy(call)).await
-        } else {
-            host.invoker.invoke(call).await
-        };
+        let answer =
+            if is_grpc { host.invoker.proxy(call).await } else { host.invoker.invoke(call).await };
         record_result(host, trace, &callee, &answer);
         let mut answer = answer.map_err(|error| callee.reported_error(error));
         let status = match &answer {

@@ -2,7 +2,7 @@
 
 use crate::Host;
 use outrigger_calls::{AppChannel, CallError, Health};
-use outrigger_kernel::{Deadline, Kind};
+use outrigger_kernel::{BoxFuture, Deadline, Kind};
 use outrigger_work::Away;
 use std::{future::pending, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -34,15 +34,17 @@ impl Presence {
     }
 
     /// Waits for a [turn](AppChannel::turn) of a healthy app, until `due` or a drain.
-    pub async fn turn(
-        &self,
-        channel: &AppChannel,
+    pub fn turn<'a>(
+        &'a self,
+        channel: &'a AppChannel,
         due: Deadline,
-    ) -> Result<OwnedSemaphorePermit, Away> {
-        self.check_health()?;
-        let turn = channel.turn(self.leaving.cancelled(), due).await;
-        let turn = turn.map_err(|error| Away(error.to_string()))?;
-        self.check_health().map(|()| turn)
+    ) -> BoxFuture<'a, Result<OwnedSemaphorePermit, Away>> {
+        Box::pin(async move {
+            self.check_health()?;
+            let turn = channel.turn(self.leaving.cancelled(), due).await;
+            let turn = turn.map_err(|error| Away(error.to_string()))?;
+            self.check_health().map(|()| turn)
+        })
     }
 
     /// Fails if the app is unhealthy.

@@ -137,24 +137,30 @@ impl Middleware {
 
 impl Pipeline {
     /// Runs every handler on the head of a request, in order. `client` identifies the caller.
-    pub async fn pass(&self, client: &str, head: &mut Parts) -> Result<(), Fault> {
-        for (name, handler) in &self.handlers {
-            let passed = match handler {
-                Middleware::Bearer(bearer) => bearer.pass(&self.context, head).await,
-                Middleware::ClientCredentials(credentials) => {
-                    credentials.pass(&self.context, head).await
+    pub fn pass<'a>(
+        &'a self,
+        client: &'a str,
+        head: &'a mut Parts,
+    ) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async move {
+            for (name, handler) in &self.handlers {
+                let passed = match handler {
+                    Middleware::Bearer(bearer) => bearer.pass(&self.context, head).await,
+                    Middleware::ClientCredentials(credentials) => {
+                        credentials.pass(&self.context, head).await
+                    }
+                    Middleware::Condition(condition) => condition.pass(client, head),
+                    Middleware::RateLimit(limit) => limit.pass(client, self.context.world.mono()),
+                    Middleware::RouterAlias(alias) => alias.pass(head),
+                    Middleware::RouterChecker(checker) => checker.pass(head),
+                };
+                if let Err(fault) = passed {
+                    tracing::debug!(handler = name, %fault, "a request was refused");
+                    return Err(fault);
                 }
-                Middleware::Condition(condition) => condition.pass(client, head),
-                Middleware::RateLimit(limit) => limit.pass(client, self.context.world.mono()),
-                Middleware::RouterAlias(alias) => alias.pass(head),
-                Middleware::RouterChecker(checker) => checker.pass(head),
-            };
-            if let Err(fault) = passed {
-                tracing::debug!(handler = name, %fault, "a request was refused");
-                return Err(fault);
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 

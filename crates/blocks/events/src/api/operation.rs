@@ -17,7 +17,7 @@ use crate::{
 };
 use bytes::Bytes;
 use http::StatusCode;
-use outrigger_kernel::{Deadline, Mono, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall};
 use outrigger_keyspace::{Space, Write};
 use outrigger_resilience::{Class, Policy};
 use outrigger_resources::{TopicScopes, json::without_bom};
@@ -227,28 +227,30 @@ impl<'a> Topic<'a> {
     }
 
     /// Publishes one event, or the events of a CloudEvents batch.
-    pub async fn publish(
-        &self,
+    pub fn publish<'f>(
+        &'f self,
         event: NewMessage,
-        trace: &Trace,
+        trace: &'f Trace,
         deadline: Deadline,
-    ) -> Result<(), Fault> {
-        if envelope::is_content_type(&event.content_type, names::CLOUD_EVENTS_BATCH) {
-            let publishing = Box::pin(self.publish_all(self.of_batch(event)?, trace, deadline));
-            return publishing.await.map_err(|failure| failure.fault);
-        }
-        let types = EventTypes::of(std::slice::from_ref(&event));
-        let message = self.checked(event, trace, Self::invalid_event).await?;
-        let (result, took) = self.append(vec![message], deadline).await;
-        self.observe(&types, trace, took, result.as_ref().err().map(|failure| &failure.fault));
-        metrics::published(
-            &self.host.metrics,
-            &self.component.name,
-            &self.name,
-            result.is_ok(),
-            took,
-        );
-        result.map_err(|failure| failure.fault)
+    ) -> BoxFuture<'f, Result<(), Fault>> {
+        Box::pin(async move {
+            if envelope::is_content_type(&event.content_type, names::CLOUD_EVENTS_BATCH) {
+                let publishing = Box::pin(self.publish_all(self.of_batch(event)?, trace, deadline));
+                return publishing.await.map_err(|failure| failure.fault);
+            }
+            let types = EventTypes::of(std::slice::from_ref(&event));
+            let message = self.checked(event, trace, Self::invalid_event).await?;
+            let (result, took) = self.append(vec![message], deadline).await;
+            self.observe(&types, trace, took, result.as_ref().err().map(|failure| &failure.fault));
+            metrics::published(
+                &self.host.metrics,
+                &self.component.name,
+                &self.name,
+                result.is_ok(),
+                took,
+            );
+            result.map_err(|failure| failure.fault)
+        })
     }
 
     /// The events of a batch.
@@ -366,22 +368,24 @@ impl<'a> Topic<'a> {
     }
 
     /// Builds the messages of several events, each with its own span.
-    pub async fn messages(
-        &self,
+    pub fn messages<'f>(
+        &'f self,
         events: Vec<NewMessage>,
-        trace: &Trace,
-    ) -> Result<Vec<NewMessage>, Fault> {
-        let mut messages = Vec::with_capacity(events.len());
-        for event in events {
-            let mut trace = trace.clone();
-            if self.host.telemetry.exports() {
-                // Every event is a span of its own below the request's.
-                trace.parent = Some(trace.context.span_id);
-                trace.context = trace.context.child(&*self.host.world);
+        trace: &'f Trace,
+    ) -> BoxFuture<'f, Result<Vec<NewMessage>, Fault>> {
+        Box::pin(async move {
+            let mut messages = Vec::with_capacity(events.len());
+            for event in events {
+                let mut trace = trace.clone();
+                if self.host.telemetry.exports() {
+                    // Every event is a span of its own below the request's.
+                    trace.parent = Some(trace.context.span_id);
+                    trace.context = trace.context.child(&*self.host.world);
+                }
+                messages.push(self.checked(event, &trace, Self::invalid_entry).await?);
             }
-            messages.push(self.checked(event, &trace, Self::invalid_entry).await?);
-        }
-        Ok(messages)
+            Ok(messages)
+        })
     }
 
     /// Refuses messages that reach the broker only after their commit, if it is known to refuse them then.
@@ -392,23 +396,25 @@ impl<'a> Topic<'a> {
 
     /// The writes with which a commit in `space` publishes `messages`: directly to the topic if it is in the same space,
     /// and through `relay` otherwise.
-    pub async fn plan(
-        &self,
+    pub fn plan<'f>(
+        &'f self,
         messages: Vec<NewMessage>,
-        space: Option<&Space>,
-        relay: Option<&Relay>,
-    ) -> Result<Vec<Write>, Fault> {
-        let planned = match (&self.component.broker, relay, space) {
-            (AnyBroker::Embedded(broker), _, Some(space)) if broker.is_in(space) => {
-                broker.plan(&self.name, messages).await
-            }
-            (_, Some(relay), Some(space)) if relay.is_in(space) => relay.plan(messages).await,
-            _ => {
-                let error = "its topics are not in the same store as the state, and no relay to them is available yet";
-                return Err(self.failed(&error));
-            }
-        };
-        planned.map_err(|error| self.not_published(&error))
+        space: Option<&'f Space>,
+        relay: Option<&'f Relay>,
+    ) -> BoxFuture<'f, Result<Vec<Write>, Fault>> {
+        Box::pin(async move {
+            let planned = match (&self.component.broker, relay, space) {
+                (AnyBroker::Embedded(broker), _, Some(space)) if broker.is_in(space) => {
+                    broker.plan(&self.name, messages).await
+                }
+                (_, Some(relay), Some(space)) if relay.is_in(space) => relay.plan(messages).await,
+                _ => {
+                    let error = "its topics are not in the same store as the state, and no relay to them is available yet";
+                    return Err(self.failed(&error));
+                }
+            };
+            planned.map_err(|error| self.not_published(&error))
+        })
     }
 
     /// Records the metrics of events that another block has committed, or failed to commit.

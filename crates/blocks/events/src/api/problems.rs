@@ -5,7 +5,7 @@ use crate::{
     survey::{self, DeadLetters, Lag, Registered},
     tables::{Attempts, RELAY_QUEUES},
 };
-use outrigger_kernel::Wall;
+use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Level, Snapshot, StoreFault};
 use outrigger_server::{
     Host,
@@ -52,15 +52,20 @@ pub(crate) static GAUGES: [Declared; 3] = [
 ///
 /// # Errors
 /// When the store cannot be read.
-pub async fn overdue(host: &Arc<Host>, app: &str) -> Result<Vec<(String, Duration)>, StoreFault> {
-    let (lags, now) = (lags_of(&Readers::of(host), app).await?, host.world.wall());
-    let waited = |(one, lag): (Registered, Lag)| {
-        Some((
-            format!("{}/{}", one.broker, one.topic),
-            Duration::from_millis(age_ms(lag.oldest?, now)),
-        ))
-    };
-    Ok(lags.into_iter().filter_map(waited).collect())
+pub fn overdue<'a>(
+    host: &'a Arc<Host>,
+    app: &'a str,
+) -> BoxFuture<'a, Result<Vec<(String, Duration)>, StoreFault>> {
+    Box::pin(async move {
+        let (lags, now) = (lags_of(&Readers::of(host), app).await?, host.world.wall());
+        let waited = |(one, lag): (Registered, Lag)| {
+            Some((
+                format!("{}/{}", one.broker, one.topic),
+                Duration::from_millis(age_ms(lag.oldest?, now)),
+            ))
+        };
+        Ok(lags.into_iter().filter_map(waited).collect())
+    })
 }
 
 /// The events that are due for `app`, with those that it is handling, and those that only its runtimes can pass on to other brokers.

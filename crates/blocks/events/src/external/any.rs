@@ -18,7 +18,7 @@ use crate::{
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
     publish::check_name,
 };
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::{ReadError, Space};
 use outrigger_work::Tracker;
 use std::{fmt, sync::Arc, time::Duration};
@@ -71,16 +71,18 @@ impl AnyBroker {
     ///
     /// # Errors
     /// See [`PublishError`].
-    pub async fn publish(
-        &self,
-        topic: &str,
+    pub fn publish<'a>(
+        &'a self,
+        topic: &'a str,
         messages: Vec<NewMessage>,
         due: Deadline,
-    ) -> Result<(), PublishError> {
-        match self {
-            Self::Embedded(broker) => broker.publish(topic, messages, due).await.map(drop),
-            Self::External(it) => Box::pin(it.publish(topic, messages, due, false)).await,
-        }
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move {
+            match self {
+                Self::Embedded(broker) => broker.publish(topic, messages, due).await.map(drop),
+                Self::External(it) => Box::pin(it.publish(topic, messages, due, false)).await,
+            }
+        })
     }
 
     /// Publishes messages that have waited in a store since they were [checked](AnyBroker::check): see
@@ -88,16 +90,18 @@ impl AnyBroker {
     ///
     /// # Errors
     /// See [`PublishError`].
-    pub async fn publish_stored(
-        &self,
-        topic: &str,
+    pub fn publish_stored<'a>(
+        &'a self,
+        topic: &'a str,
         messages: Vec<NewMessage>,
         due: Deadline,
-    ) -> Result<(), PublishError> {
-        match self {
-            Self::Embedded(_) => self.publish(topic, messages, due).await,
-            Self::External(it) => Box::pin(it.publish(topic, messages, due, true)).await,
-        }
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move {
+            match self {
+                Self::Embedded(_) => self.publish(topic, messages, due).await,
+                Self::External(it) => Box::pin(it.publish(topic, messages, due, true)).await,
+            }
+        })
     }
 
     /// Validates messages that are stored now and published later, while their publisher can still be told. Otherwise one
@@ -167,15 +171,17 @@ impl AnyBroker {
     ///
     /// # Errors
     /// See [`SubscribeError`].
-    pub async fn subscribe(
+    pub fn subscribe(
         &self,
         options: SubscribeOptions,
         consumer: Arc<dyn Consumer>,
-    ) -> Result<SubscriptionHandle, SubscribeError> {
-        match self {
-            Self::Embedded(broker) => broker.subscribe(options, consumer).await,
-            Self::External(external) => external.subscribe(options, consumer).await,
-        }
+    ) -> BoxFuture<'_, Result<SubscriptionHandle, SubscribeError>> {
+        Box::pin(async move {
+            match self {
+                Self::Embedded(broker) => broker.subscribe(options, consumer).await,
+                Self::External(external) => external.subscribe(options, consumer).await,
+            }
+        })
     }
 
     /// Deletes a group.
@@ -291,31 +297,33 @@ impl External {
         }
     }
 
-    async fn publish(
-        &self,
-        topic: &str,
+    fn publish<'a>(
+        &'a self,
+        topic: &'a str,
         messages: Vec<NewMessage>,
         due: Deadline,
         was_stored: bool,
-    ) -> Result<(), PublishError> {
-        check_name("topic", topic)?;
-        if messages.len() > BULK_MESSAGES_MAX {
-            return Err(PublishError::BulkTooMany { count: messages.len() });
-        }
-        let sizes = messages.iter().map(|message| message.data.len()).enumerate();
-        if let Some((index, bytes)) = sizes.max_by_key(|(_, bytes)| *bytes)
-            && bytes > MESSAGE_BYTES_MAX
-        {
-            return Err(PublishError::MessageTooLarge { index, bytes });
-        }
-        match &self.stored {
-            Some(stored) if messages.iter().any(|message| message.once.is_some()) => {
-                self.check_store()?;
-                let outgoing = Arc::clone(&stored.outgoing);
-                self.send_once(outgoing, topic.to_owned(), messages, due, was_stored).await
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move {
+            check_name("topic", topic)?;
+            if messages.len() > BULK_MESSAGES_MAX {
+                return Err(PublishError::BulkTooMany { count: messages.len() });
             }
-            _ => self.send(topic, messages, due, was_stored).await,
-        }
+            let sizes = messages.iter().map(|message| message.data.len()).enumerate();
+            if let Some((index, bytes)) = sizes.max_by_key(|(_, bytes)| *bytes)
+                && bytes > MESSAGE_BYTES_MAX
+            {
+                return Err(PublishError::MessageTooLarge { index, bytes });
+            }
+            match &self.stored {
+                Some(stored) if messages.iter().any(|message| message.once.is_some()) => {
+                    self.check_store()?;
+                    let outgoing = Arc::clone(&stored.outgoing);
+                    self.send_once(outgoing, topic.to_owned(), messages, due, was_stored).await
+                }
+                _ => self.send(topic, messages, due, was_stored).await,
+            }
+        })
     }
 
     /// Refuses a publish that needs our store during an outage, before anything is sent.
@@ -403,33 +411,35 @@ impl External {
         published.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())))
     }
 
-    async fn subscribe(
+    fn subscribe(
         &self,
         options: SubscribeOptions,
         consumer: Arc<dyn Consumer>,
-    ) -> Result<SubscriptionHandle, SubscribeError> {
-        options.check_names()?;
-        let own = self.broker.for_subscription(&options.metadata);
-        let own = own.map_err(SubscribeError::External)?;
-        let (broker, world) = (own.as_ref().unwrap_or(&self.broker), &self.world);
-        let member = format!("{:016x}", world.random());
-        let reader = broker.read(&options.topic, &options.group, &member).await?;
-        self.groups.add(broker.group(&options.group));
-        let subscriber = Subscriber::new("", options, consumer, None, Duration::MAX);
-        let (commands, inbox) = commands();
-        let start = DriverStart {
-            broker: Arc::clone(broker),
-            world: Arc::clone(world),
-            subscriber: Arc::clone(&subscriber),
-            copies: self.stored.as_ref().map(|stored| stored.dead_letters.clone()),
-            held: self.held.clone(),
-            member,
-            reader,
-            commands: commands.clone(),
-        };
-        let driver = Driver::new(start, inbox);
-        drop(world.spawn("events driver", Box::pin(driver.run())));
-        Ok(SubscriptionHandle::new(subscriber, commands, Arc::clone(world)))
+    ) -> BoxFuture<'_, Result<SubscriptionHandle, SubscribeError>> {
+        Box::pin(async move {
+            options.check_names()?;
+            let own = self.broker.for_subscription(&options.metadata);
+            let own = own.map_err(SubscribeError::External)?;
+            let (broker, world) = (own.as_ref().unwrap_or(&self.broker), &self.world);
+            let member = format!("{:016x}", world.random());
+            let reader = broker.read(&options.topic, &options.group, &member).await?;
+            self.groups.add(broker.group(&options.group));
+            let subscriber = Subscriber::new("", options, consumer, None, Duration::MAX);
+            let (commands, inbox) = commands();
+            let start = DriverStart {
+                broker: Arc::clone(broker),
+                world: Arc::clone(world),
+                subscriber: Arc::clone(&subscriber),
+                copies: self.stored.as_ref().map(|stored| stored.dead_letters.clone()),
+                held: self.held.clone(),
+                member,
+                reader,
+                commands: commands.clone(),
+            };
+            let driver = Driver::new(start, inbox);
+            drop(world.spawn("events driver", Box::pin(driver.run())));
+            Ok(SubscriptionHandle::new(subscriber, commands, Arc::clone(world)))
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use crate::{
         status::{SLOS_MAX, objectives},
     },
 };
+use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Level;
 use outrigger_server::{
     errors::Fault,
@@ -244,13 +245,18 @@ async fn delete(x: &Exchange<'_>, request: Request<'_, DeleteSlo>) -> Result<Emp
 }
 
 /// Why the SLO `name` pages, if it does.
-pub async fn page_of(
-    host: &Arc<outrigger_server::Host>,
-    name: &str,
-) -> Result<Option<String>, Fault> {
-    let all = Insight::of(host)?.slos.evaluate(Some(host)).await;
-    let all = all.map_err(|fault| Fault::new(&codes::INSIGHT_STORE, fault.to_string()))?;
-    let status =
-        all.into_iter().find(|it| it.status.name == name).ok_or_else(|| not_found(name))?.status;
-    Ok(status.alert.filter(|it| it.severity == "page").map(|it| it.reason))
+pub fn page_of<'a>(
+    host: &'a Arc<outrigger_server::Host>,
+    name: &'a str,
+) -> BoxFuture<'a, Result<Option<String>, Fault>> {
+    Box::pin(async move {
+        let all = Insight::of(host)?.slos.evaluate(Some(host)).await;
+        let all = all.map_err(|fault| Fault::new(&codes::INSIGHT_STORE, fault.to_string()))?;
+        let status = all
+            .into_iter()
+            .find(|it| it.status.name == name)
+            .ok_or_else(|| not_found(name))?
+            .status;
+        Ok(status.alert.filter(|it| it.severity == "page").map(|it| it.reason))
+    })
 }

@@ -7,7 +7,7 @@ use super::{
 use crate::{AnyStore, Change, Item, KEY_SEPARATOR};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Space;
 use outrigger_server::{Host, errors::Fault, trace::Trace};
 use std::{collections::BTreeMap, fmt, sync::Arc};
@@ -49,24 +49,33 @@ impl<'a> Scope<'a> {
     ///
     /// # Errors
     /// As the state API.
-    pub async fn get(&self, key: &str, deadline: Deadline) -> Result<Option<Item>, Fault> {
-        self.0.get(key, deadline).await
+    pub fn get<'f>(
+        &'f self,
+        key: &'f str,
+        deadline: Deadline,
+    ) -> BoxFuture<'f, Result<Option<Item>, Fault>> {
+        Box::pin(async move { self.0.get(key, deadline).await })
     }
 
     /// The page of entries at `token`, which is empty for the first, and the token of the next.
     ///
     /// # Errors
     /// As the state API.
-    pub async fn list(
-        &self,
-        token: &str,
+    pub fn list<'f>(
+        &'f self,
+        token: &'f str,
         deadline: Deadline,
-    ) -> Result<(Vec<(String, Item)>, Option<String>), Fault> {
-        let (found, next) = Search::new(&self.0, "", deadline)?.list(token, PAGE).await?;
-        Ok((
-            found.into_iter().map(|(key, item)| Ok((key, item?))).collect::<Result<_, Fault>>()?,
-            next,
-        ))
+    ) -> BoxFuture<'f, Result<(Vec<(String, Item)>, Option<String>), Fault>> {
+        Box::pin(async move {
+            let (found, next) = Search::new(&self.0, "", deadline)?.list(token, PAGE).await?;
+            Ok((
+                found
+                    .into_iter()
+                    .map(|(key, item)| Ok((key, item?)))
+                    .collect::<Result<_, Fault>>()?,
+                next,
+            ))
+        })
     }
 
     /// The change that sets `key` to a value with its content type, or else deletes it.
@@ -91,20 +100,22 @@ impl<'a> Scope<'a> {
     ///
     /// # Errors
     /// As the state API.
-    pub async fn apply(
+    pub fn apply(
         mut self,
         changes: Vec<Change>,
         fences: Vec<Fence>,
         unchanged: Option<(Bytes, u64)>,
         deadline: Deadline,
-    ) -> Result<(), Fault> {
-        self.0.joined = self
-            .0
-            .space()
-            .cloned()
-            .zip(unchanged)
-            .map(|(space, (key, revision))| (space, key, Some(revision)));
-        self.0.apply(TRANSACT, changes, fences, deadline).await
+    ) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async move {
+            self.0.joined = self
+                .0
+                .space()
+                .cloned()
+                .zip(unchanged)
+                .map(|(space, (key, revision))| (space, key, Some(revision)));
+            self.0.apply(TRANSACT, changes, fences, deadline).await
+        })
     }
 }
 
