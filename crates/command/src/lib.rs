@@ -9,7 +9,7 @@
 //! | [`failure`] | error reports and exit codes |
 //! | [`output`], [`dapr_output`] | results in the format that was asked for |
 //! | [`target`], [`running`], [`client`] | choosing a runtime of this machine, and talking to it |
-//! | [`supervise`], [`signals`], [`procfs`] | child processes and signals |
+//! | [`supervise`], [`signals`] | child processes and signals |
 #![forbid(unsafe_code)]
 
 pub mod client;
@@ -19,6 +19,7 @@ mod environment;
 pub mod failure;
 pub mod log_stream;
 pub mod output;
+#[deprecated(note = "use the crate `outrigger-platform`")]
 pub mod procfs;
 pub mod running;
 mod set;

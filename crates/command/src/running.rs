@@ -3,7 +3,8 @@
 //! Every runtime keeps one small file with its apps and ports; each reader of the folder removes files whose process is
 //! gone. A file names the start time of its process beside the id, because ids are reused.
 
-use crate::{Environment, client::Address, procfs};
+use crate::{Environment, client::Address};
+use outrigger_platform as platform;
 use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
@@ -20,7 +21,7 @@ pub struct Running {
     /// Its version; empty for older releases, which do not record it.
     #[serde(default)]
     pub version: String,
-    /// When that process started, in clock ticks since boot.
+    /// When that process started, as [`platform::started`] reports it.
     pub started: u64,
     /// Seconds since 1970 when it was ready.
     pub since: u64,
@@ -40,7 +41,7 @@ pub struct Running {
 impl Running {
     /// Whether its process still runs, and not another one of the same id.
     pub fn is_alive(&self) -> bool {
-        procfs::started(self.pid) == Some(self.started)
+        platform::started(self.pid) == Some(self.started)
     }
 }
 
@@ -190,7 +191,7 @@ pub fn all(folder: &Path) -> Vec<Running> {
 #[cfg(test)]
 mod tests {
     use super::{Announcement, Running, all};
-    use crate::procfs;
+    use outrigger_platform as platform;
 
     fn running(pid: i32, started: u64) -> Running {
         Running {
@@ -210,7 +211,7 @@ mod tests {
     fn live_runtimes_are_listed_and_stale_files_removed() {
         let folder = tempfile::tempdir().unwrap();
         let own = i32::try_from(std::process::id()).unwrap();
-        let started = procfs::started(own).unwrap();
+        let started = platform::started(own).unwrap();
         let announcement = Announcement::write(folder.path(), running(own, started)).unwrap();
         // The same id with another start time is another process.
         std::mem::forget(Announcement::write(folder.path(), running(1, 0)).unwrap());

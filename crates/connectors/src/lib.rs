@@ -1,14 +1,19 @@
 //! # Connectors: state, events, locks, configuration, secrets and bindings in external systems
 //!
-//! Each system has a folder and a Cargo feature of the same name. `state.rs` and its siblings map component types to
-//! connectors; the traits that connectors implement are in the blocks' own crates.
+//! Each system has a folder and a [Cargo feature](build_features) of the same name. `state.rs` and its siblings map component
+//! types to connectors; the traits that connectors implement are in the blocks' own crates.
 //!
 //! Connectors connect lazily, so an unavailable system does not block start-up, and reconnect after a lost connection.
 //! Errors are reported within [`CONNECT_WITHIN`], with the cause and without secrets.
 #![deny(unsafe_code)]
+#![cfg_attr(
+    not(all(feature = "redis", feature = "vault")),
+    allow(unused_variables, unreachable_code, reason = "a block may have no connector to open")
+)]
 
 mod aws_signature;
 pub mod bindings;
+pub mod build_features;
 #[cfg(feature = "cassandra")]
 pub mod cassandra;
 pub mod claim_check;
@@ -105,15 +110,24 @@ fn install_crypto_provider() {
 /// Whether this build has a connector for components of type `type_name`.
 #[must_use]
 pub fn serves(type_name: &str) -> bool {
-    [
+    built_types().any(|known| known.eq_ignore_ascii_case(type_name))
+}
+
+/// Whether a complete build has a connector for components of type `type_name`. What is decided by this does not change with
+/// the features of a build.
+#[must_use]
+pub fn has_connector(type_name: &str) -> bool {
+    serves(type_name) || build_features::missing_for(type_name).is_some()
+}
+
+fn built_types() -> impl Iterator<Item = &'static str> {
+    let blocks = [
         configuration::TYPES,
         locks::TYPES,
         state::TYPES,
         pubsub::TYPES,
         secrets::TYPES,
         bindings::TYPES,
-    ]
-    .concat()
-    .iter()
-    .any(|known| known.eq_ignore_ascii_case(type_name))
+    ];
+    blocks.into_iter().flatten().copied()
 }

@@ -5,7 +5,8 @@
 //!
 //! - files belong to the user alone (mode 0600) and are never reached through a symbolic link;
 //! - a name is a plain file name, so nothing outside of the folder can be meant;
-//! - [`DiskFile::sync`] is `fdatasync`, and the folder's own sync is an `fsync` of the open folder.
+//! - [`DiskFile::sync`] is `fdatasync`, and the folder's own sync is an `fsync` of the open folder. On macOS both are
+//!   `F_FULLFSYNC`, which also empties the drive's cache.
 
 use nix::{
     fcntl::OFlag,

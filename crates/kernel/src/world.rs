@@ -7,6 +7,9 @@ use crate::{Mono, Wall, logical::SharedClock};
 use std::{fmt, future::Future, pin::Pin, time::Duration};
 
 /// A future with its type erased, as object-safe traits need it.
+///
+/// It also keeps builds short. Every crate that awaits an `async fn` compiles its body again, with everything that the body
+/// awaits. So a large function that other crates call returns this type instead, and is compiled once.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Clocks, randomness and tasks.

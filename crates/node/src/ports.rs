@@ -1,10 +1,8 @@
 //! Binds listening ports. A port in use is either an error that names its holder, or a reason to take the next one.
 
 use crate::settings::app::{AppSettings, Port, PortSettings};
-use outrigger_command::{
-    failure::{Exit, Failure},
-    procfs,
-};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_platform as platform;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     collections::BTreeSet,
@@ -53,7 +51,7 @@ pub struct Bound {
     /// The port they are bound to.
     pub port: u16,
     /// The port that was wanted but taken, and the process that has it.
-    pub moved_from: Option<(u16, Option<procfs::Holder>)>,
+    pub moved_from: Option<(u16, Option<platform::Holder>)>,
 }
 
 impl Bound {
@@ -103,7 +101,7 @@ fn bind_next(addresses: &[IpAddr], port: &Port, ours: &BTreeSet<u16>) -> Result<
     for number in next.filter(|number| !ours.contains(number)).chain([0]) {
         match bind_all(addresses, number) {
             Ok(bound) => {
-                let moved_from = held.map(|number| (number, procfs::holder(number)));
+                let moved_from = held.map(|number| (number, platform::holder(number)));
                 return Ok(Bound { moved_from, ..bound });
             }
             Err((ErrorKind::AddrInUse, _)) => held = held.or(Some(number)),
@@ -172,7 +170,7 @@ fn taken(port: &Port) -> Failure {
     let failure =
         Failure::new("OUTR-0004", Exit::Failed, format!("port {} is in use", port.number))
             .at(format!("--{}", port.flag));
-    let failure = match procfs::holder(port.number) {
+    let failure = match platform::holder(port.number) {
         Some(holder) => failure.why(format!("{holder} listens there")),
         None => failure.why("another process listens there; it may belong to another user"),
     };

@@ -168,11 +168,7 @@ async fn open(app_id: Option<&str>, print: bool, context: &Context) -> Result<()
     let link = format!("{url}/#token={}", made.token.unwrap_or_default());
     output::line(&link);
     if !print {
-        let opener = context.environment.get("BROWSER").unwrap_or(if cfg!(target_os = "macos") {
-            "open"
-        } else {
-            "xdg-open"
-        });
+        let opener = context.environment.get("BROWSER").unwrap_or(outrigger_platform::URL_OPENER);
         // Without a browser, the link is there to be copied.
         drop(
             std::process::Command::new(opener)

@@ -197,7 +197,7 @@ fn prepare(socket: TcpStream) -> io::Result<TcpStream> {
         .with_retries(KEEPALIVE_PROBES);
     let plain = SockRef::from(&socket);
     plain.set_tcp_keepalive(&keepalive)?;
-    plain.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
+    outrigger_platform::limit_unacknowledged_time(&plain, UNACKNOWLEDGED_MAX)?;
     Ok(socket)
 }
 

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The invariants: every child leads its own process group, so that what it starts ends with it; a child never outlives
-//! the runtime, not even one killed with SIGKILL (the kernel sends SIGTERM on the parent's death); a child's output is
+//! the runtime, not even one killed with SIGKILL (it gets SIGTERM on the parent's death); a child's output is
 //! never lost between its last line and its end.
 
 mod log_forwarding;

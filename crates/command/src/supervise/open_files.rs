@@ -10,8 +10,9 @@ use std::{
 
 /// The variable that takes the original limit to the [shim](super::shim).
 const VARIABLE: &str = "OUTRIGGER_APP_OPEN_FILES";
-/// The most that the runtime asks for.
-const WANTED: rlim_t = 1 << 20;
+/// The limits that the runtime asks for, in this order. macOS refuses the first although it reports no hard limit; the second is
+/// its `OPEN_MAX`.
+const WANTED: [rlim_t; 2] = [1 << 20, 10_240];
 /// The descriptors that clients' connections leave to the store and to outgoing connections.
 const RESERVE: rlim_t = 64;
 
@@ -19,10 +20,9 @@ static ORIGINAL: OnceLock<rlim_t> = OnceLock::new();
 
 /// Raises this process's limit as far as it may.
 pub fn raise_open_files() {
-    if let Ok((soft, hard)) = getrlimit(RLIMIT_NOFILE)
-        && soft < hard.min(WANTED)
-        && setrlimit(RLIMIT_NOFILE, hard.min(WANTED), hard).is_ok()
-    {
+    let Ok((soft, hard)) = getrlimit(RLIMIT_NOFILE) else { return };
+    let raise_to = |wanted| soft < wanted && setrlimit(RLIMIT_NOFILE, wanted, hard).is_ok();
+    if WANTED.into_iter().any(|wanted| raise_to(wanted.min(hard))) {
         ORIGINAL.get_or_init(|| soft);
     }
 }

@@ -1,12 +1,12 @@
 //! Reaps zombie processes: as process 1 of a container this program inherits orphans, and one that has ended stays in the
 //! process table until it is waited for.
 
-use crate::procfs;
 use nix::{
     sys::wait::{WaitPidFlag, waitpid},
     unistd::Pid,
 };
 use outrigger_kernel::World;
+use outrigger_platform as platform;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -18,10 +18,10 @@ pub async fn reap_orphans(world: &dyn World) {
     let Ok(mut ended) = signal(SignalKind::child()) else { return };
     loop {
         // Scan before the first signal too, since a child may have exited already.
-        let mut seen = procfs::zombie_children();
+        let mut seen = platform::zombie_children();
         while !seen.is_empty() {
             world.sleep(PAUSE).await;
-            let now = procfs::zombie_children();
+            let now = platform::zombie_children();
             for pid in now.intersection(&seen) {
                 let _ = waitpid(Pid::from_raw(*pid), Some(WaitPidFlag::WNOHANG));
             }
@@ -31,11 +31,13 @@ pub async fn reap_orphans(world: &dyn World) {
     }
 }
 
+// Only Linux lets a process other than the first inherit orphans.
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::reap_orphans;
-    use crate::procfs;
     use outrigger_kernel::TokioWorld;
+    use outrigger_platform as platform;
     use std::process::Command;
 
     #[tokio::test]
@@ -46,11 +48,11 @@ mod tests {
         let shell =
             Command::new("sh").args(["-c", "sleep 0.2 >/dev/null & echo $!"]).output().unwrap();
         let orphan: i32 = String::from_utf8(shell.stdout).unwrap().trim().parse().unwrap();
-        while !procfs::zombie_children().contains(&orphan) {
+        while !platform::zombie_children().contains(&orphan) {
             tokio::task::yield_now().await;
         }
         let gone = async {
-            while procfs::zombie_children().contains(&orphan) {
+            while platform::zombie_children().contains(&orphan) {
                 tokio::task::yield_now().await;
             }
         };

@@ -1,8 +1,8 @@
 //! Detects when an app is ready, and on which port. A known port is polled until it accepts a connection; an unknown one is
 //! found among the ports that the app's processes listen on.
 
-use crate::procfs::{self, ProcessSummary};
 use outrigger_kernel::{Mono, World};
+use outrigger_platform::{self as platform, ProcessSummary};
 use std::time::Duration;
 use tokio::net::TcpStream;
 
@@ -32,7 +32,7 @@ struct ProcessWatch {
 impl ProcessWatch {
     /// Whether to scan the ports now. Scans continue for a while after a change, since `listen` follows `socket` later.
     fn should_scan(&mut self, root: i32) -> bool {
-        let summary = procfs::summary(root);
+        let summary = platform::summary(root);
         let same = summary.is_some() && summary == self.summary;
         self.unchanged = if same { self.unchanged.saturating_add(1) } else { 0 };
         self.summary = summary;
@@ -85,7 +85,7 @@ pub async fn wait_for_port(wanted: &AppPort, world: &dyn World) -> u16 {
                 }
             }
             AppPort::Found { root } if pause > PAUSE_MAX || watch.should_scan(*root) => {
-                if let Some(port) = procfs::tree_ports(*root).first() {
+                if let Some(port) = platform::tree_ports(*root).await.first() {
                     return *port;
                 }
             }

@@ -10,6 +10,7 @@ use nix::{
     unistd::Pid,
 };
 use outrigger_kernel::World;
+use outrigger_platform::ChildTie;
 use std::{
     collections::BTreeMap,
     fmt,
@@ -76,6 +77,7 @@ impl fmt::Display for ExitInfo {
 pub struct Process {
     child: Child,
     group: Pid,
+    _tie: ChildTie,
     log: Arc<LogForwarder>,
     world: Arc<dyn World>,
 }
@@ -141,14 +143,20 @@ impl Process {
         for name in withheld {
             start.env_remove(name);
         }
-        let mut child = tokio::process::Command::from(start).spawn().map_err(|error| {
+        let not_started = |error: std::io::Error| {
             Failure::new("OUTR-0017", Exit::Failed, format!("{program} could not be started"))
                 .why(error)
-        })?;
+        };
+        let mut child = tokio::process::Command::from(start).spawn().map_err(not_started)?;
         let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
         let group = Pid::from_raw(pid.ok_or_else(|| Failure::internal("a child without an id"))?);
+        let tie = ChildTie::new(group.as_raw()).map_err(|error| {
+            // Without the tie, the child could outlive this process.
+            let _ = killpg(group, Signal::SIGKILL);
+            not_started(error)
+        })?;
         log.forward(&*world, child.stdout.take(), child.stderr.take());
-        Ok(Self { child, group, log, world })
+        Ok(Self { child, group, _tie: tie, log, world })
     }
 
     /// Its id, which is also the id of its group.

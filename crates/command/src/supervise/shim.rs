@@ -1,9 +1,8 @@
 //! An exec shim: sets up a child process between fork and exec, without unsafe code.
 //!
-//! Only the child itself can request SIGTERM on its parent's death, after the fork. A `pre_exec` hook would need unsafe
-//! code, so the child starts as this binary, makes the request, and then execs the command.
+//! On Linux, only the child itself can request SIGTERM on its parent's death, after the fork. A `pre_exec` hook would need
+//! unsafe code, so the child starts as this binary, makes the request, and then execs the command.
 
-use nix::sys::{prctl, signal::Signal};
 use std::{ffi::OsString, os::unix::process::CommandExt, process::Command};
 
 /// The hidden first argument that makes this binary the shim: `outrigger @exec PARENT-PID COMMAND ARG...`.
@@ -14,7 +13,7 @@ pub fn exec(arguments: &[OsString]) -> u8 {
     let [parent, program, rest @ ..] = arguments else {
         return 126;
     };
-    if prctl::set_pdeathsig(Signal::SIGTERM).is_err() {
+    if outrigger_platform::prepare_child().is_err() {
         return 126;
     }
     // The parent may have died before the line above: then the signal would never be sent.
@@ -22,8 +21,6 @@ pub fn exec(arguments: &[OsString]) -> u8 {
     if expected != Some(nix::unistd::getppid().as_raw()) {
         return 126;
     }
-    // Children inherit the runtime's opt-out of huge pages; restore the machine's default for the app.
-    let _ = prctl::set_thp_disable(false);
     let mut app = Command::new(program);
     super::open_files::restore(&mut app);
     let error = app.args(rest).exec();

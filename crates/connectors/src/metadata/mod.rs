@@ -50,7 +50,7 @@ pub enum ServedBy {
 /// The keys of a component of this type and version.
 #[must_use]
 pub fn keys(type_name: &str, version: &str, served: ServedBy) -> MetadataKeys {
-    let is_replaced = served == ServedBy::Embedded && crate::serves(type_name);
+    let is_replaced = served == ServedBy::Embedded && crate::has_connector(type_name);
     let mut found = MetadataKeys::default();
     for table in TABLES.iter().copied().flatten() {
         let is_own = table.names(type_name, Some(version)) && served != ServedBy::Pluggable;

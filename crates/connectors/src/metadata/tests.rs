@@ -75,16 +75,7 @@ fn keys_of_a_system_that_is_not_used_are_not_judged() {
 
 #[test]
 fn every_type_with_a_connector_has_a_table() {
-    use crate::{bindings, configuration, locks, pubsub, secrets, state};
-    let types = [
-        state::TYPES,
-        pubsub::TYPES,
-        locks::TYPES,
-        configuration::TYPES,
-        secrets::TYPES,
-        bindings::TYPES,
-    ];
-    for kind in types.concat() {
+    for kind in crate::built_types() {
         assert!(
             keys(kind, "v1", ServedBy::Connector).is_complete && page(Some(kind)).is_some(),
             "{kind}"

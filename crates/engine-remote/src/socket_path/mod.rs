@@ -1,7 +1,6 @@
 //! Unix socket paths: the processes of a data folder use a socket in the folder itself, whose permissions protect it.
 //!
-//! Such a path has at most 107 bytes on Linux, and data folders lie deeper than that. A longer one is reached through
-//! `/proc/self/fd/<folder>`, which names the folder by a handle.
+//! The folder may lie deeper than a socket address can say: see [`SocketFolder`].
 //!
 //! A socket can be removed while a process listens, by a person who tidies up or a tool that does: see
 //! [`SocketPath::removed`].
@@ -9,29 +8,23 @@
 mod removal;
 
 use nix::unistd::geteuid;
+use outrigger_platform::SocketFolder;
 use std::{
-    ffi::{OsStr, OsString},
-    fs::{self, File, Permissions},
+    ffi::OsString,
+    fs::{self, Permissions},
     io,
-    os::{fd::AsRawFd, unix::fs::PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 use tokio::net::{UnixDatagram, UnixListener, UnixStream};
 
 const NAME: &str = "socket";
-const NAME_BYTES_MAX: usize = 107;
 
 /// Where a Unix socket is, or will be.
 #[derive(Clone, Debug)]
 pub struct SocketPath {
     folder: PathBuf,
     name: OsString,
-}
-
-/// A path short enough for a socket address; valid as long as the folder handle is open.
-struct ShortPath {
-    path: PathBuf,
-    _folder: Option<File>,
 }
 
 impl SocketPath {
@@ -69,9 +62,10 @@ impl SocketPath {
     fn bind<T>(&self, bind: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
         let temporary_name = self.temporary_name();
         remove_if_exists(&self.folder.join(&temporary_name))?;
-        let short = self.short_path(&temporary_name)?;
-        let listener = bind(&short.path)?;
-        fs::set_permissions(&short.path, Permissions::from_mode(0o600))?;
+        let folder = SocketFolder::new(self.folder.clone());
+        let short = folder.short_path(&temporary_name)?;
+        let listener = bind(&short)?;
+        fs::set_permissions(&short, Permissions::from_mode(0o600))?;
         // Renamed last, so that the socket never has its final name before it listens and has its permissions.
         fs::rename(self.folder.join(temporary_name), self.path())?;
         Ok(listener)
@@ -93,8 +87,8 @@ impl SocketPath {
     /// # Errors
     /// If no process listens.
     pub async fn connect(&self) -> io::Result<UnixStream> {
-        let socket = self.short_path(&self.name)?;
-        UnixStream::connect(&socket.path).await
+        let folder = SocketFolder::new(self.folder.clone());
+        UnixStream::connect(folder.short_path(&self.name)?).await
     }
 
     fn path(&self) -> PathBuf {
@@ -105,16 +99,6 @@ impl SocketPath {
         let mut name = self.name.clone();
         name.push(".new");
         name
-    }
-
-    fn short_path(&self, name: &OsStr) -> io::Result<ShortPath> {
-        let path = self.folder.join(name);
-        if path.as_os_str().len() <= NAME_BYTES_MAX {
-            return Ok(ShortPath { path, _folder: None });
-        }
-        let folder = File::open(&self.folder)?;
-        let path = Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()).join(name);
-        Ok(ShortPath { path, _folder: Some(folder) })
     }
 }
 

@@ -13,12 +13,15 @@
 //! component that asks for the [embedded store](EMBEDDED) always gets it. A component that was served externally once
 //! stays external: a Redis that is briefly down must not be replaced by an empty store.
 //!
+//! A build without a connector's Cargo feature decides as the complete build does, and fails where that would go outside. So
+//! one resource file never means different data in two builds.
+//!
 //! `ignoreErrors: true` turns "fails" into "left out", and `false` the other way round. What is left out is reported at the
 //! start, and to every caller.
 
 use crate::{resources::is_in_dapr_home, settings::node::ComponentsMode};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_connectors::pluggable::Offer;
+use outrigger_connectors::{build_features, pluggable::Offer};
 use outrigger_resources::{
     Component, ValueSource, spellings,
     type_catalog::{self, Block, HostPort, Provision},
@@ -51,12 +54,13 @@ type Decision = (Backend, Option<String>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Unserved {
     why: String,
-    /// How to change the resource file so that the component is served.
+    /// How to change the resource file or the build so that the component is served.
     instead: Option<String>,
 }
 
 impl Unserved {
-    /// Whether the start must fail. By default it does only for stores, which may hold data elsewhere.
+    /// Whether the start must fail. By default it does for stores, which may hold data elsewhere, and for what a
+    /// complete build would serve.
     pub(super) fn is_fatal(&self, component: &Component) -> bool {
         component.ignore_errors.map_or(self.instead.is_some(), |ignored| !ignored)
     }
@@ -108,7 +112,21 @@ pub(super) fn decide(
         let message = format!("{name} ({kind}) is served by the pluggable component at {socket}");
         return Ok((Backend::External, Some(message)));
     }
-    let has_connector = outrigger_connectors::serves(&component.type_name);
+    let (backend, notice) = decide_in_complete_build(component, mode, lookups)?;
+    match build_features::missing_for(&component.type_name) {
+        Some(feature) if backend == Backend::External => {
+            Err(Unserved { why: feature.cause(), instead: Some(feature.remedy()) })
+        }
+        _ => Ok((backend, notice)),
+    }
+}
+
+fn decide_in_complete_build(
+    component: &Component,
+    mode: ComponentsMode,
+    lookups: &Lookups<'_>,
+) -> Result<Decision, Unserved> {
+    let has_connector = outrigger_connectors::has_connector(&component.type_name);
     let known = type_catalog::find(&component.type_name).map(|known| known.provision);
     let block = Block::of(&component.type_name);
     let is_store =

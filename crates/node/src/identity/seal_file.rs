@@ -4,13 +4,12 @@
 use crate::cluster::ClusterFile;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_engine_raft::tls;
-use outrigger_identity::{Authority, AuthorityError, AuthoritySettings, SealKey};
-use outrigger_keyspace::Space;
+use outrigger_identity::SealKey;
 use std::{
     fs,
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, PermissionsExt},
-    path::{Path, PathBuf},
+    path::Path,
 };
 use tempfile::NamedTempFile;
 
@@ -45,40 +44,6 @@ pub fn text(folder: &Path) -> String {
     fs::read_to_string(folder.join(NAME)).unwrap_or_default()
 }
 
-/// Whether `space` has an authority whose keys a file with this `text` does not open.
-pub(crate) async fn is_wrong(text: &str, space: Space) -> bool {
-    let key = read(text).unwrap_or_else(|| SealKey::from_bytes([0; 32]));
-    let authority = Authority::new(space, key, AuthoritySettings::default());
-    matches!(authority.server().await, Err(AuthorityError::Sealed))
-}
-
-/// If the key in `folder` does not open the authority of `space`, takes one that does from a folder beside it. The folder of a database is
-/// named after its servers, which operators change.
-pub(crate) async fn adopt(folder: &Path, space: Space) -> io::Result<()> {
-    let beside = fs::read_dir(folder.join(".."))?.flatten().map(|entry| entry.path().join(NAME));
-    let own = text(folder);
-    let is_other = |path: &PathBuf| fs::read_to_string(path).is_ok_and(|text| text != own);
-    let others: Vec<PathBuf> = beside.filter(is_other).collect();
-    if others.is_empty() || !is_wrong(&own, space.clone()).await {
-        return Ok(());
-    }
-    for other in others {
-        let key = read(&fs::read_to_string(&other)?);
-        let authority =
-            key.map(|key| Authority::new(space.clone(), key, AuthoritySettings::default()));
-        let Some(authority) = authority else { continue };
-        if authority.server().await.is_ok() {
-            let path = folder.join(NAME);
-            if path.exists() {
-                fs::rename(&path, folder.join(format!("{NAME}.replaced")))?;
-            }
-            tracing::info!("{} belongs to this database, and is copied", other.display());
-            return fs::copy(other, &path).and_then(|_| fs::File::open(path)?.sync_all());
-        }
-    }
-    Ok(())
-}
-
 /// Creates the file. If several processes do so at once, one wins and all read its key.
 fn create(folder: &Path, path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
@@ -97,7 +62,7 @@ fn create(folder: &Path, path: &Path) -> io::Result<()> {
     }
 }
 
-fn read(text: &str) -> Option<SealKey> {
+pub(crate) fn read(text: &str) -> Option<SealKey> {
     let text = text.trim();
     let mut bytes = [0; 32];
     if text.len() != 64 || !text.is_ascii() {

@@ -18,17 +18,12 @@ use hyper_util::rt::TokioIo;
 use outrigger_engine_remote::SocketPath;
 use outrigger_events::Connection;
 use outrigger_kernel::World;
+use outrigger_platform::SocketFolder;
 use std::{
     collections::BTreeSet,
-    fs::{self, File, Permissions},
+    fs::{self, Permissions},
     io,
-    os::{
-        fd::AsRawFd,
-        unix::{
-            ffi::OsStrExt,
-            fs::{DirBuilderExt, PermissionsExt},
-        },
-    },
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::{
         Arc, OnceLock,
@@ -40,8 +35,6 @@ use tokio::{
     sync::watch,
 };
 
-/// Maximum length of a socket path.
-const NAME_BYTES_MAX: usize = 107;
 /// Suffixes of the socket files.
 const HTTP: &str = ".sock";
 const HEARTBEATS: &str = "-beat.sock";
@@ -52,8 +45,8 @@ pub(super) struct PeerSockets {
     pub(super) own: String,
     folder: PathBuf,
     opened: AtomicBool,
-    /// An open handle of the folder, which gives it a short path under `/proc` if its own is too long.
-    handle: OnceLock<File>,
+    /// The same folder, for paths that have to fit into a socket address.
+    addresses: SocketFolder,
     /// Set where there are processes on other hosts.
     remote: OnceLock<Arc<RemoteStore>>,
     /// The processes whose heartbeats have been missing for a while.
@@ -71,11 +64,12 @@ impl PeerSockets {
     /// The sockets of a process called `own` in the data folder `data`. Opens nothing yet.
     pub(super) fn new(data: &Path, own: String) -> Self {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
+        let folder = data.join("peers");
         Self {
             own,
-            folder: data.join("peers"),
+            addresses: SocketFolder::new(folder.clone()),
+            folder,
             opened: AtomicBool::new(false),
-            handle: OnceLock::new(),
             remote: OnceLock::new(),
             silent: watch::Sender::default(),
         }
@@ -181,7 +175,7 @@ impl PeerSockets {
     }
 
     async fn probe(&self, process: &str) -> io::Result<()> {
-        UnixStream::connect(self.short(&format!("{process}{HTTP}"))?).await.map(drop)
+        UnixStream::connect(self.addresses.short_path(format!("{process}{HTTP}"))?).await.map(drop)
     }
 
     /// Whether a process is certainly dead: its socket is missing or refuses connections. Other errors (no descriptors
@@ -215,31 +209,15 @@ impl PeerSockets {
         match self.remote() {
             Some(remote) if process != self.own && !self.folder.join(&name).exists() => {
                 remote.open_proxies(process)?;
-                self.short(&format!("{}/peers/{name}", self.own))
+                self.addresses.short_path(format!("{}/peers/{name}", self.own))
             }
-            _ => self.short(&name),
+            _ => self.addresses.short_path(name),
         }
     }
 
     /// Whether `socket`, which is one of those paths, is a proxy.
     pub(super) fn is_proxy(&self, socket: &Path) -> bool {
         socket.parent().is_some_and(|folder| folder.ends_with(format!("{}/peers", self.own)))
-    }
-
-    /// A path to the file `name` that is short enough for a socket.
-    fn short(&self, name: &str) -> io::Result<PathBuf> {
-        let path = self.folder.join(name);
-        if path.as_os_str().as_bytes().len() <= NAME_BYTES_MAX {
-            return Ok(path);
-        }
-        let handle = match self.handle.get() {
-            Some(handle) => handle,
-            None => {
-                let opened = File::open(&self.folder)?;
-                self.handle.get_or_init(|| opened)
-            }
-        };
-        Ok(PathBuf::from(format!("/proc/self/fd/{}/{name}", handle.as_raw_fd())))
     }
 }
 

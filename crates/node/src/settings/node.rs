@@ -8,6 +8,7 @@ use super::{
     data_dir,
 };
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_connectors::build_features::POSTGRES;
 use outrigger_coordination::nodes::{Detection, HeartbeatSettings};
 use outrigger_engine_raft::tls::Credentials;
 use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
@@ -178,6 +179,9 @@ impl StoreDatabase {
     }
 
     fn read(url: &str, layers: &Layers, environment: &Environment) -> Result<Self, Failure> {
+        if cfg!(not(feature = "postgres")) {
+            return Err(without_postgres());
+        }
         let (rest, _) = url.split_once('?').unwrap_or((url, ""));
         let place = rest.rsplit_once('@').map_or(rest, |(_, place)| place);
         let place = place.rsplit_once("//").map_or(place, |(_, place)| place);
@@ -192,6 +196,14 @@ impl StoreDatabase {
         let folder = data.join("stores").join(self.folder.file_name().unwrap_or_default());
         Self { folder, ..self }
     }
+}
+
+/// The refusal of a store in PostgreSQL by a build that has left it out.
+pub fn without_postgres() -> Failure {
+    Failure::new("OUTR-0012", Exit::Usage, "a store in PostgreSQL is not available")
+        .at("--store")
+        .why(POSTGRES.cause())
+        .help(POSTGRES.remedy())
 }
 
 impl fmt::Debug for StoreDatabase {

@@ -3,7 +3,6 @@
 //! A backup is taken online. This process joins the processes that share the folder and asks the holder for a
 //! checkpoint; if none runs, it holds the folder itself during the backup.
 
-use super::postgres;
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use outrigger_command::{
     Context, Outcome,
@@ -160,8 +159,8 @@ pub(super) async fn restore(args: RestoreArgs, context: Context) -> Outcome {
         named => named,
     };
     let (restored, field, destination) = if let Some(url) = url {
-        let database = postgres::Database::read(&url, &context)?;
-        (database.restore(unpack, &context).await?, "store", database.destination)
+        let (restored, database) = restore_database(&url, unpack, &context).await?;
+        (restored, "store", database)
     } else {
         let data = args.data.folder(&context)?;
         (unpack(&data)?, "dataDir", data.display().to_string())
@@ -174,6 +173,26 @@ pub(super) async fn restore(args: RestoreArgs, context: Context) -> Outcome {
         &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits }),
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// Restores into the database at `url`. Returns what was restored, and the database's name without the password.
+#[cfg(feature = "postgres")]
+async fn restore_database(
+    url: &str,
+    unpack: impl FnOnce(&Path) -> Result<store::Restored, Failure>,
+    context: &Context,
+) -> Result<(store::Restored, String), Failure> {
+    let database = super::postgres::Database::read(url, context)?;
+    Ok((database.restore(unpack, context).await?, database.destination))
+}
+
+#[cfg(not(feature = "postgres"))]
+async fn restore_database(
+    _url: &str,
+    _unpack: impl FnOnce(&Path) -> Result<store::Restored, Failure>,
+    _context: &Context,
+) -> Result<(store::Restored, String), Failure> {
+    Err(outrigger_node::settings::node::without_postgres())
 }
 
 /// Read every byte of a data folder or backup, and compare it with its checksum.

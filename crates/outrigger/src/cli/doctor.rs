@@ -2,14 +2,13 @@
 
 mod problems;
 
-use super::{cluster::Survey, postgres, registry};
+use super::{cluster::Survey, registry};
 use outrigger_command::{
     Context, Outcome,
     failure::Exit,
     output::{self, OutputArgs, OutputFormat},
     running::Running,
 };
-use outrigger_engine_postgres::{Replication, Standby};
 use outrigger_node::{
     cluster::ClusterFile,
     logging::{Sink, coloured},
@@ -17,9 +16,10 @@ use outrigger_node::{
     resolution::{Resolution, format_endpoint},
     settings::{Layers, app::AppSettings, data_dir, flags::Flags, node::StoreDatabase},
 };
+use outrigger_platform as platform;
 use outrigger_resources::Severity;
 use serde_json::json;
-use std::{fs, path::Path, process::ExitCode, sync::Arc};
+use std::{path::Path, process::ExitCode, sync::Arc};
 
 /// List the problems of this machine and of all apps. With --data-dir, runtimes of other data folders are left out.
 #[derive(Clone, Debug, clap::Args)]
@@ -228,7 +228,11 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
 }
 
 /// Checks that a store in PostgreSQL survives a failover.
+#[cfg(feature = "postgres")]
 async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
+    use super::postgres;
+    use outrigger_engine_postgres::{Replication, Standby};
+
     let group = "PostgreSQL";
     let Some(Ok(store)) = StoreDatabase::of(layers, &context.environment) else { return };
     let query = async { postgres::Database::read(&store.url, context)?.replication(context).await };
@@ -248,6 +252,14 @@ async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding
         _ => format!("{lost_commits} acknowledged commits were lost; the table outrigger_loss says when"),
     };
     findings.push(warn_if_hint(group, "no loss of commits was recorded in the last 7 days", hint));
+}
+
+/// Reports a store in PostgreSQL, which this build cannot use.
+#[cfg(not(feature = "postgres"))]
+async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
+    if let Some(Err(failure)) = StoreDatabase::of(layers, &context.environment) {
+        findings.push(failed("PostgreSQL", "this build can use the database", failure));
+    }
 }
 
 fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
@@ -272,7 +284,7 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
         match bind(&app.ports.addresses, port, WhenTaken::Fail, &ReservedPorts::default()) {
             Ok(_) => findings.push(passed(group, check)),
             Err(_) if port.number != 0 => {
-                let holder = outrigger_command::procfs::holder(port.number);
+                let holder = platform::holder(port.number);
                 if let Some(pid) = holder.as_ref().map(|it| it.pid).filter(|pid| ours.contains(pid))
                 {
                     let check = format!(
@@ -367,16 +379,18 @@ fn machine(findings: &mut Vec<Finding>) {
         let hint = "each connection counts as an open file; raise the limit with `ulimit -n 65536`";
         findings.push(warn_if_hint(group, check, if hard < 4096 { hint } else { "" }));
     }
-    let watches = fs::read_to_string("/proc/sys/fs/inotify/max_user_watches").ok();
-    if let Some(watches) = watches.and_then(|text| text.trim().parse::<u64>().ok()) {
+    if let Some(watches) = platform::file_watches_max() {
         let check = format!("files can be watched ({watches})");
         let hint = "hot reload falls back to polling; raise fs.inotify.max_user_watches";
         findings.push(warn_if_hint(group, check, if watches < 1024 { hint } else { "" }));
     }
-    let proc = Path::new("/proc/net/tcp").exists();
-    let check = "processes and their ports can be seen (/proc)";
+    let check = "processes and their ports can be seen";
     let hint = "an app's port cannot be detected automatically; give --app-port";
-    findings.push(warn_if_hint(group, check, if proc { "" } else { hint }));
+    findings.push(warn_if_hint(
+        group,
+        check,
+        if platform::ports_are_visible() { "" } else { hint },
+    ));
 }
 
 fn show(format: OutputFormat, findings: &[Finding]) {

@@ -20,7 +20,9 @@ mod invoke;
 mod k8s;
 mod list;
 mod metadata;
+mod overview;
 mod policy;
+#[cfg(feature = "postgres")]
 mod postgres;
 mod registry;
 mod route;
@@ -32,7 +34,7 @@ mod topic;
 mod version;
 
 use crate::demo;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use outrigger_command::{
     Context, Environment, Outcome, ProgramName,
     failure::{Exit, Failure},
@@ -118,12 +120,11 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     if arguments.get(1).is_some_and(|first| first == supervise::SHIM) {
         return ExitCode::from(supervise::exec(arguments.get(2..).unwrap_or_default()));
     }
-    // Transparent huge pages make an idle runtime several times as large, so disable them.
-    let _ = nix::sys::prctl::set_thp_disable(true);
+    outrigger_platform::avoid_huge_pages();
     let name = ProgramName::of(arguments.first());
     let shown: Vec<_> = arguments.iter().skip(1).map(|word| word.to_string_lossy()).collect();
     let shown = shown.join(" ");
-    let line = match CommandLine::try_parse_from(argv::normalise(name, arguments)) {
+    let line = match parse(argv::normalise(name, arguments)) {
         Ok(line) => line,
         Err(error) => {
             // clap also reports help and version as errors, and picks the right stream and exit code for them.
@@ -138,6 +139,12 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             failure.exit().into()
         }
     }
+}
+
+fn parse(arguments: Vec<OsString>) -> Result<CommandLine, clap::Error> {
+    let mut program = overview::with_groups(CommandLine::command());
+    let mut matches = program.try_get_matches_from_mut(arguments)?;
+    CommandLine::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut program))
 }
 
 /// Runs a command on a new tokio runtime. Servers get two to four threads, which keeps an idle process small and still

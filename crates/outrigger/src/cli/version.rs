@@ -4,10 +4,11 @@ use outrigger_command::{
     Outcome,
     output::{self, OutputArgs, OutputFormat},
 };
+use outrigger_connectors::build_features;
 use serde_json::json;
 use std::process::ExitCode;
 
-/// Print the version.
+/// Print the version, and the features that this build has left out.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct VersionArgs {
     #[command(flatten)]
@@ -19,8 +20,14 @@ pub(super) fn run(args: &VersionArgs) -> Outcome {
     match args.output.format() {
         OutputFormat::Env => output::line(&format!("OUTRIGGER_VERSION={version}")),
         format => {
-            let message = format!("outrigger {version}");
-            output::done(format, &message, "version", &json!({ "version": version }));
+            let mut message = format!("outrigger {version}");
+            let mut details = json!({ "version": version });
+            let missing: Vec<&str> = build_features::missing().collect();
+            if !missing.is_empty() {
+                message.push_str(&format!(", built without {}", missing.join(", ")));
+                details["missingFeatures"] = missing.into();
+            }
+            output::done(format, &message, "version", &details);
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -4,6 +4,7 @@ use super::services;
 use anyhow::{Context, Result, bail};
 use outrigger_command::{client::Client, supervise::SHIM};
 use outrigger_kernel::World;
+use outrigger_platform::ChildTie;
 use std::{
     fmt::Write as _,
     fs::{self, File},
@@ -24,6 +25,8 @@ const READY_MAX: Duration = Duration::from_secs(20);
 /// The runtime as a child process, with its folder and ports.
 pub(super) struct ChildRuntime {
     child: Child,
+    /// Ends the runtime if the demo is killed.
+    tie: ChildTie,
     folder: PathBuf,
     ports: Vec<AppPorts>,
     gateway_port: u16,
@@ -49,8 +52,8 @@ impl ChildRuntime {
         fs::write(folder.join("resources/routes.yaml"), ROUTES)?;
         fs::write(folder.join("demo.yaml"), run_file(&folder, &ports)?)?;
         fs::write(folder.join("resources/components.yaml"), COMPONENTS)?;
-        let child = spawn(&folder, gateway_port)?;
-        let mut runtime = Self { child, folder, ports, gateway_port, world };
+        let (child, tie) = spawn(&folder, gateway_port)?;
+        let mut runtime = Self { child, tie, folder, ports, gateway_port, world };
         runtime.wait_ready().await?;
         Ok(runtime)
     }
@@ -98,10 +101,8 @@ impl ChildRuntime {
 
     /// Whether `pid` is still our service: a pid from a file may have been given to another process since.
     fn is_service(&self, pid: i32, name: &str) -> bool {
-        fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| {
-            let mut arguments = line.split(|byte| *byte == 0);
-            arguments.any(|a| a == b"demo-service") && arguments.any(|a| a == name.as_bytes())
-        })
+        let arguments = outrigger_platform::arguments(pid);
+        arguments.windows(2).any(|pair| pair == ["demo-service", name])
     }
 
     /// Kills the runtime with SIGKILL, starts it again over the same folder and waits until it serves.
@@ -117,7 +118,7 @@ impl ChildRuntime {
                 self.world.sleep(Duration::from_millis(20)).await;
             }
         }
-        self.child = spawn(&self.folder, self.gateway_port)?;
+        (self.child, self.tie) = spawn(&self.folder, self.gateway_port)?;
         self.wait_ready().await
     }
 
@@ -197,12 +198,12 @@ fn bind_any() -> Result<TcpListener> {
     TcpListener::bind(("127.0.0.1", 0)).context("no free port on loopback")
 }
 
-fn spawn(folder: &Path, gateway_port: u16) -> Result<Child> {
+fn spawn(folder: &Path, gateway_port: u16) -> Result<(Child, ChildTie)> {
     let log = File::options().create(true).append(true).open(folder.join("runtime.log"))?;
     let program = std::env::current_exe().context("the demo cannot find its own program")?;
-    // The shim ensures that the runtime does not outlive the demo. Its own process group keeps Ctrl-C from reaching it,
-    // since the demo has to finish the audit first.
-    Command::new(&program)
+    // The shim and the tie ensure that the runtime does not outlive the demo. Its own process group keeps Ctrl-C from
+    // reaching it, since the demo has to finish the audit first.
+    let child = Command::new(&program)
         .arg(SHIM)
         .arg(std::process::id().to_string())
         .arg(&program)
@@ -217,7 +218,10 @@ fn spawn(folder: &Path, gateway_port: u16) -> Result<Child> {
         .process_group(0)
         .kill_on_drop(true)
         .spawn()
-        .context("the runtime could not be started")
+        .context("the runtime could not be started")?;
+    let pid = child.id().context("the runtime has no process id")?;
+    let tie = ChildTie::new(pid.try_into()?)?;
+    Ok((child, tie))
 }
 
 fn run_file(folder: &Path, ports: &[AppPorts]) -> Result<String> {

@@ -22,7 +22,6 @@ use outrigger_command::{
     client::Client,
     dapr_output::{self, Mark},
     failure::{Exit, Failure},
-    procfs,
     running::{self, Announcement, Running, RunningApp, socket_name},
     signals::{SignalRequest, Signals},
     supervise,
@@ -32,6 +31,7 @@ use outrigger_node::{
     Node, Ports, Sidecar, logging::NOTICE, ports::WhenTaken, settings::node::DataLocation,
     topic_tail,
 };
+use outrigger_platform as platform;
 use outrigger_server::Shutdown;
 use processes::{ProcessEvent, Processes};
 use std::{future::pending, process::ExitCode, sync::Arc, time::Duration};
@@ -363,7 +363,7 @@ fn announce(
     let running = Running {
         pid,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        started: procfs::started(pid)?,
+        started: platform::started(pid)?,
         since: world.wall().0 / 1000,
         command: options.line.clone(),
         run_file: launch.run_file.clone(),

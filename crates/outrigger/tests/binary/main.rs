@@ -13,6 +13,8 @@ mod drain;
 mod durability;
 mod encryption;
 mod harness;
+#[cfg(not(any(feature = "redis", feature = "postgres")))]
+mod left_out;
 mod middleware;
 mod refusals;
 mod reload;

@@ -9,7 +9,7 @@ use prometheus_client::{
     metrics::{MetricType, gauge::ConstGauge},
 };
 use std::{
-    fmt, fs,
+    fmt,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -313,63 +313,28 @@ fn number(count: u64) -> f64 {
     count as f64
 }
 
-/// Process metrics, read from `/proc/self` at every scrape. They are left out on systems without it.
+/// Process metrics, read at every scrape. Those that the system does not report are left out.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) version: &'static str,
 }
 
-/// Clock ticks a second in `/proc`; a constant of the Linux interface, whatever the kernel was built with.
-const TICKS_PER_SECOND: f64 = 100.0;
-
-/// The start of this process in Unix time: the machine's start, plus the ticks since then.
-fn start_seconds() -> Option<f64> {
-    let booted = field(&fs::read_to_string("/proc/stat").ok()?, "btime")?;
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    let ticks: f64 = stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
-    Some(booted + ticks / TICKS_PER_SECOND)
-}
-
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let resident = field(&status, "VmRSS:").map(|kib| kib * 1024.0);
+        let usage = outrigger_platform::own_usage();
         let found = [
-            ("resident_memory_bytes", "Resident memory.", resident),
-            (
-                "virtual_memory_bytes",
-                "Virtual memory.",
-                field(&status, "VmSize:").map(|kib| kib * 1024.0),
-            ),
-            ("start_time_seconds", "The start of the process, in Unix time.", start_seconds()),
-            ("threads", "Threads.", field(&status, "Threads:")),
-            ("open_fds", "Open file descriptors.", open_files()),
+            ("resident_memory_bytes", "Resident memory.", usage.resident_bytes),
+            ("virtual_memory_bytes", "Virtual memory.", usage.virtual_bytes),
+            ("start_time_seconds", "The start of the process, in Unix time.", usage.start_seconds),
+            ("threads", "Threads.", usage.threads),
+            ("open_fds", "Open file descriptors.", usage.open_files),
         ];
         let found = found.into_iter().filter_map(|(name, help, value)| Some((name, help, value?)));
         gauges(&mut encoder, "process_", &found.collect::<Vec<_>>())?;
-        let busy = cpu_seconds().map(|busy| ("cpu_seconds", "User and system CPU time.", busy));
+        let busy = usage.cpu_seconds.map(|busy| ("cpu_seconds", "User and system CPU time.", busy));
         counters(&mut encoder, "process_", busy.as_slice())?;
         let (name, help) = ("outrigger_build_info", "The version that runs.");
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         ConstGauge::new(1_i64).encode(metric.encode_family(&[("version", self.version)])?)
     }
-}
-
-fn field(status: &str, name: &str) -> Option<f64> {
-    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-    line.split_whitespace().next()?.parse().ok()
-}
-
-fn open_files() -> Option<f64> {
-    let count = fs::read_dir("/proc/self/fd").ok()?.count();
-    u32::try_from(count).ok().map(f64::from)
-}
-
-fn cpu_seconds() -> Option<f64> {
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    // The second field is the program's name in parentheses and may hold spaces; count from behind it.
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
-    let user: f64 = fields.next()?.parse().ok()?;
-    let system: f64 = fields.next()?.parse().ok()?;
-    Some((user + system) / TICKS_PER_SECOND)
 }

@@ -4,35 +4,34 @@
 //! engine, the others reach it through that process, and one of them takes over when it exits ([`Shared`]). If the
 //! folder cannot be opened, a runtime whose components store nothing runs without it.
 
+#[cfg(feature = "postgres")]
+mod database;
+#[cfg(feature = "postgres")]
+mod database_seal;
+
 use super::{
     cluster::{self, ClusterFile, NotStarted},
     components::{backend::Backend, served_externally::ServedExternally},
     deleted_folder::failing_if_deleted,
-    identity::seal_file,
     peers::PeerProcesses,
 };
 use crate::{
-    logging::STANDBY,
     settings::{
         cluster::ClusterSettings,
-        node::{DataLocation, IdentitySource, NodeSettings, StoreHost},
+        node::{DataLocation, NodeSettings, StoreHost},
     },
     topic_tail,
 };
 use futures_util::future::join_all;
-use outrigger_command::{
-    failure::{Exit, Failure},
-    procfs,
-};
-use outrigger_connectors::postgres;
+use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::SharedLimits;
 use outrigger_engine_local::{Local, OpenError, Options, replica};
-use outrigger_engine_postgres::{self as postgres_engine, Postgres};
 use outrigger_engine_raft::{Cluster, Member, NodeStatus};
 use outrigger_engine_remote::{Changes, Opened as Engine, Refused, ShareError, Shared};
 use outrigger_events::{Broker, BrokerSettings};
 use outrigger_kernel::World;
 use outrigger_keyspace::{KeySpace, Space, memory::Memory};
+use outrigger_platform as platform;
 use outrigger_server::{
     health::store::ClusterNode,
     metrics::{ClusterReport, EngineReport, FolderReport},
@@ -41,10 +40,7 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    sync::{
-        Arc, Mutex, OnceLock, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 use tokio::runtime::Handle;
@@ -54,6 +50,7 @@ pub(crate) struct Engines {
     location: DataLocation,
     cluster: ClusterSettings,
     /// Whether this process uses the certificate authority in the store.
+    #[cfg(feature = "postgres")]
     needs_seal: bool,
     /// The folder with the sockets of the processes that share the data; `None` if the data is in memory.
     folder: Option<PathBuf>,
@@ -79,9 +76,6 @@ type EngineSlot = Arc<Mutex<(Weak<Local>, Weak<Cluster>)>>;
 
 /// Total size limit of all in-memory components; beyond it, writes fail as on a full disk.
 const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
-
-/// Delay after a failed attempt to claim the database.
-const CLAIM_PAUSE: Duration = Duration::from_millis(500);
 
 /// How long the tasks of a closed node get to release its folder and its port.
 const RELEASE_PAUSE: Duration = Duration::from_secs(1);
@@ -121,16 +115,11 @@ impl Engines {
             PeerProcesses::new(folder, settings.heartbeat_settings, Arc::clone(&world))
         });
         let (durable, limits) = (OnceLock::new(), OnceLock::new());
-        let identity = &settings.identity;
-        let needs_seal = match identity.source {
-            IdentitySource::Unset => identity.enabled == Some(true),
-            IdentitySource::Local => identity.enabled != Some(false),
-            IdentitySource::Joined { .. } | IdentitySource::Files(_) => false,
-        };
         Self {
             location,
             cluster,
-            needs_seal,
+            #[cfg(feature = "postgres")]
+            needs_seal: database::needs_seal(settings),
             folder,
             world,
             opened: Mutex::default(),
@@ -159,7 +148,12 @@ impl Engines {
         let local = EngineSlot::default();
         let shared = match &self.location {
             DataLocation::Host(host) => join_host(host, peers).await,
+            #[cfg(feature = "postgres")]
             DataLocation::Database(database) => self.open_database(&database.url, folder).await,
+            #[cfg(not(feature = "postgres"))]
+            DataLocation::Database(_) => Err(ShareError::Failed(
+                super::settings::node::without_postgres().to_string().into(),
+            )),
             DataLocation::Folder(_) | DataLocation::Memory => {
                 let (path, world) = (folder.clone(), Arc::clone(&self.world));
                 let (cluster, slot) = (self.cluster.clone(), Arc::clone(&local));
@@ -180,42 +174,6 @@ impl Engines {
         });
         // A node is opened once; a second attempt would keep the first result.
         drop(self.durable.set(durable));
-    }
-
-    /// Claims the database, or joins the process on this machine that has claimed it, or else stands by.
-    async fn open_database(&self, url: &str, folder: &Path) -> Result<Arc<Shared>, ShareError> {
-        let failed = |error: String| ShareError::Failed(error.into());
-        let server = postgres::Server::read(url).map_err(failed)?;
-        let (world, has_started) = (Arc::clone(&self.world), Arc::new(AtomicBool::new(false)));
-        let started = Arc::clone(&has_started);
-        let (needs_seal, own, wrong_seal) = (self.needs_seal, folder.to_owned(), Mutex::new(None));
-        let open = move || {
-            let (server, world) = (server.clone(), Arc::clone(&world));
-            let has_started = has_started.load(Ordering::Relaxed);
-            let seal = (needs_seal && has_started).then(|| seal_file::text(&own));
-            let mut wrong_seal = wrong_seal.lock().unwrap_or_else(PoisonError::into_inner);
-            if seal.is_none() || *wrong_seal != seal {
-                let (folder, checks_seal) = (own.clone(), seal.is_some());
-                let opened = block_on(async move {
-                    let engine = open_postgres(&server, has_started, &world).await?;
-                    Ok(unless_sealed(engine, &folder, checks_seal, world).await)
-                });
-                if let Some(engine) = opened?? {
-                    return Ok(engine);
-                }
-                *wrong_seal = seal;
-                tracing::error!(
-                    "this standby does not take over until {} is a copy of the holder's",
-                    own.join(seal_file::NAME).display()
-                );
-            }
-            Err(Refused::InUse(
-                format!("{STANDBY} without the holder's {}", seal_file::NAME).into(),
-            ))
-        };
-        let shared = Shared::open_or_stand_by(folder, Arc::clone(&self.world), open).await;
-        started.store(true, Ordering::Relaxed);
-        shared
     }
 
     /// While another host holds the database, waits until this one does.
@@ -410,61 +368,6 @@ async fn join_host(host: &StoreHost, peers: &PeerProcesses) -> Result<Arc<Shared
     Ok(shared)
 }
 
-/// Claims the database for this process. Once the runtime `has_started`, it outlasts a server that is away.
-async fn open_postgres(
-    server: &postgres::Server,
-    has_started: bool,
-    world: &Arc<dyn World>,
-) -> Result<Engine, Refused> {
-    let host = nix::unistd::gethostname().unwrap_or_default();
-    let name = format!("process {} of the host {}", std::process::id(), host.display());
-    let connects = (server.clone(), Arc::clone(world));
-    let connect = Arc::new(move || connects.0.connect(&connects.1));
-    let opened = Postgres::open(connect, &name, Arc::clone(world)).await;
-    let engine = match opened {
-        Ok(engine) => engine,
-        Err(error) => {
-            // The current claim may belong to a killed process, and expire soon.
-            world.sleep(CLAIM_PAUSE).await;
-            let is_held = match error {
-                postgres_engine::OpenError::InUse { .. } => true,
-                postgres_engine::OpenError::Database(_) => has_started,
-                postgres_engine::OpenError::Newer { .. } => false,
-            };
-            let is_standby =
-                has_started && matches!(error, postgres_engine::OpenError::InUse { .. });
-            let role = if is_standby { format!("{STANDBY}: ") } else { String::new() };
-            let message = format!("{role}{}: {error}", server.place()).into();
-            return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
-        }
-    };
-    let (failing, closed) = (Arc::clone(&engine), Arc::clone(&engine));
-    Ok(Engine {
-        engine,
-        failure: Box::pin(async move { failing.failure().await }),
-        close: Box::new(move || Box::pin(async move { closed.close().await })),
-    })
-}
-
-/// Finds the seal key of the database for `folder`. Without one, a standby that `checks_seal` releases the database: it could serve no
-/// other host, and another standby may.
-async fn unless_sealed(
-    engine: Engine,
-    folder: &Path,
-    checks_seal: bool,
-    world: Arc<dyn World>,
-) -> Option<Engine> {
-    let space = Space::new(Arc::clone(&engine.engine), world);
-    if let Err(error) = seal_file::adopt(folder, space.clone()).await {
-        tracing::warn!(%error, "no {} could be taken from another folder", seal_file::NAME);
-    }
-    if checks_seal && seal_file::is_wrong(&seal_file::text(folder), space).await {
-        (engine.close)().await;
-        return None;
-    }
-    Some(engine)
-}
-
 /// Waits for `work` from a blocking thread. It is spawned as a task, because polled here its timers would panic at
 /// shutdown.
 fn block_on<T: Send + 'static>(
@@ -557,7 +460,7 @@ pub async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, 
 fn remove_stale_folders(stores: &Path) {
     for entry in fs::read_dir(stores).into_iter().flatten().flatten() {
         let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
-        if pid.is_some_and(|pid| procfs::started(pid).is_none()) {
+        if pid.is_some_and(|pid| platform::started(pid).is_none()) {
             drop(fs::remove_dir_all(entry.path()));
         }
     }

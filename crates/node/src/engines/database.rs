@@ -1,0 +1,131 @@
+//! Opens the store in a PostgreSQL database. One process holds the database, and the others share it or stand by.
+
+use super::{Engines, block_on, database_seal};
+use crate::{
+    identity::seal_file,
+    logging::STANDBY,
+    settings::node::{IdentitySource, NodeSettings},
+};
+use outrigger_connectors::postgres;
+use outrigger_engine_postgres::{self as postgres_engine, Postgres};
+use outrigger_engine_remote::{Opened as Engine, Refused, ShareError, Shared};
+use outrigger_kernel::World;
+use outrigger_keyspace::Space;
+use std::{
+    path::Path,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+/// Delay after a failed attempt to claim the database.
+const CLAIM_PAUSE: Duration = Duration::from_millis(500);
+
+/// Whether a process with these settings uses the certificate authority in the store.
+pub(super) fn needs_seal(settings: &NodeSettings) -> bool {
+    let identity = &settings.identity;
+    match identity.source {
+        IdentitySource::Unset => identity.enabled == Some(true),
+        IdentitySource::Local => identity.enabled != Some(false),
+        IdentitySource::Joined { .. } | IdentitySource::Files(_) => false,
+    }
+}
+
+impl Engines {
+    /// Claims the database, or joins the process on this machine that has claimed it, or else stands by.
+    pub(super) async fn open_database(
+        &self,
+        url: &str,
+        folder: &Path,
+    ) -> Result<Arc<Shared>, ShareError> {
+        let failed = |error: String| ShareError::Failed(error.into());
+        let server = postgres::Server::read(url).map_err(failed)?;
+        let (world, has_started) = (Arc::clone(&self.world), Arc::new(AtomicBool::new(false)));
+        let started = Arc::clone(&has_started);
+        let (needs_seal, own, wrong_seal) = (self.needs_seal, folder.to_owned(), Mutex::new(None));
+        let open = move || {
+            let (server, world) = (server.clone(), Arc::clone(&world));
+            let has_started = has_started.load(Ordering::Relaxed);
+            let seal = (needs_seal && has_started).then(|| seal_file::text(&own));
+            let mut wrong_seal = wrong_seal.lock().unwrap_or_else(PoisonError::into_inner);
+            if seal.is_none() || *wrong_seal != seal {
+                let (folder, checks_seal) = (own.clone(), seal.is_some());
+                let opened = block_on(async move {
+                    let engine = open_postgres(&server, has_started, &world).await?;
+                    Ok(unless_sealed(engine, &folder, checks_seal, world).await)
+                });
+                if let Some(engine) = opened?? {
+                    return Ok(engine);
+                }
+                *wrong_seal = seal;
+                tracing::error!(
+                    "this standby does not take over until {} is a copy of the holder's",
+                    own.join(seal_file::NAME).display()
+                );
+            }
+            Err(Refused::InUse(
+                format!("{STANDBY} without the holder's {}", seal_file::NAME).into(),
+            ))
+        };
+        let shared = Shared::open_or_stand_by(folder, Arc::clone(&self.world), open).await;
+        started.store(true, Ordering::Relaxed);
+        shared
+    }
+}
+
+/// Claims the database for this process. Once the runtime `has_started`, it outlasts a server that is away.
+async fn open_postgres(
+    server: &postgres::Server,
+    has_started: bool,
+    world: &Arc<dyn World>,
+) -> Result<Engine, Refused> {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let name = format!("process {} of the host {}", std::process::id(), host.display());
+    let connects = (server.clone(), Arc::clone(world));
+    let connect = Arc::new(move || connects.0.connect(&connects.1));
+    let opened = Postgres::open(connect, &name, Arc::clone(world)).await;
+    let engine = match opened {
+        Ok(engine) => engine,
+        Err(error) => {
+            // The current claim may belong to a killed process, and expire soon.
+            world.sleep(CLAIM_PAUSE).await;
+            let is_held = match error {
+                postgres_engine::OpenError::InUse { .. } => true,
+                postgres_engine::OpenError::Database(_) => has_started,
+                postgres_engine::OpenError::Newer { .. } => false,
+            };
+            let is_standby =
+                has_started && matches!(error, postgres_engine::OpenError::InUse { .. });
+            let role = if is_standby { format!("{STANDBY}: ") } else { String::new() };
+            let message = format!("{role}{}: {error}", server.place()).into();
+            return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
+        }
+    };
+    let (failing, closed) = (Arc::clone(&engine), Arc::clone(&engine));
+    Ok(Engine {
+        engine,
+        failure: Box::pin(async move { failing.failure().await }),
+        close: Box::new(move || Box::pin(async move { closed.close().await })),
+    })
+}
+
+/// Finds the seal key of the database for `folder`. Without one, a standby that `checks_seal` releases the database: it could serve no
+/// other host, and another standby may.
+async fn unless_sealed(
+    engine: Engine,
+    folder: &Path,
+    checks_seal: bool,
+    world: Arc<dyn World>,
+) -> Option<Engine> {
+    let space = Space::new(Arc::clone(&engine.engine), world);
+    if let Err(error) = database_seal::adopt(folder, space.clone()).await {
+        tracing::warn!(%error, "no {} could be taken from another folder", seal_file::NAME);
+    }
+    if checks_seal && database_seal::is_wrong(&seal_file::text(folder), space).await {
+        (engine.close)().await;
+        return None;
+    }
+    Some(engine)
+}

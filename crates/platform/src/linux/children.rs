@@ -1,0 +1,30 @@
+//! Ends a child with its parent: the child asks the kernel for a signal on its parent's death.
+
+use nix::sys::{prctl, signal::Signal};
+use std::io;
+
+/// The parent's half of the arrangement by which a child gets SIGTERM when its parent dies, even by SIGKILL. Keep it for as
+/// long as the child runs. The child's half is [`prepare_child`].
+#[derive(Debug)]
+pub struct ChildTie(());
+
+impl ChildTie {
+    /// Ties the child that leads the process group `group` to this process.
+    ///
+    /// # Errors
+    /// None on Linux, where the kernel does all the work.
+    pub fn new(_group: i32) -> io::Result<Self> {
+        Ok(Self(()))
+    }
+}
+
+/// The child's half of a [`ChildTie`]. Call it just before the child executes its program.
+///
+/// # Errors
+/// If the kernel refuses to signal the parent's death.
+pub fn prepare_child() -> io::Result<()> {
+    prctl::set_pdeathsig(Signal::SIGTERM)?;
+    // Children inherit the runtime's opt-out of huge pages; restore the machine's default for the app.
+    let _ = prctl::set_thp_disable(false);
+    Ok(())
+}

@@ -1,0 +1,7 @@
+//! The implementation for Linux.
+
+pub(crate) mod children;
+pub(crate) mod files;
+pub(crate) mod processes;
+pub(crate) mod tuning;
+pub(crate) mod usage;
