@@ -14,6 +14,7 @@ use crate::{
     spans::Spans,
     tables::{Edge, Example},
 };
+use foldhash::fast::RandomState;
 use outrigger_kernel::{Deadline, Mono, Wall, World, within};
 use outrigger_keyspace::{Level, Space};
 use outrigger_server::observation::{EdgeKind, Observation, Observer, Outcome};
@@ -69,7 +70,7 @@ pub(crate) struct Recorder {
 struct Counter {
     app: String,
     /// The edges by a key made of kind, target and operation, and a buffer in which to build such keys.
-    edges: Mutex<(HashMap<String, Edge>, String)>,
+    edges: Mutex<(HashMap<String, Edge, RandomState>, String)>,
 }
 
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 //! A key with more than one use in 257 is always among them. Its uses are counted from when it last entered the table, so the
 //! counts are lower bounds.
 
+use foldhash::fast::RandomState;
 use outrigger_kernel::Mono;
 use std::{collections::HashMap, time::Duration};
 
@@ -18,8 +19,8 @@ pub(crate) type Uses = [u64; 2];
 pub(crate) struct HotKeys {
     began: Mono,
     /// Each key with its weight, which other keys reduce.
-    current: HashMap<Box<str>, (u64, Uses)>,
-    earlier: HashMap<Box<str>, (u64, Uses)>,
+    current: HashMap<Box<str>, (u64, Uses), RandomState>,
+    earlier: HashMap<Box<str>, (u64, Uses), RandomState>,
 }
 
 impl HotKeys {

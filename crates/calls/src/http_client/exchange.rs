@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{Body, BoxError, CallError, Phase, Timeouts, body, marks};
 use http::{
-    HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
     header::{CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TRANSFER_ENCODING},
     uri::{Authority, PathAndQuery, Scheme},
 };
@@ -30,6 +30,8 @@ use std::{error::Error, io, sync::Arc, time::Duration};
 
 /// A later close has not crossed the request on its way. A server that closes without having read the request resets the connection.
 const CROSSES_WITHIN: Duration = Duration::from_millis(500);
+
+static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// How to continue after an exchange without a response.
 enum Next {
@@ -51,7 +53,7 @@ impl Pool {
         let mut fresh = false;
         let due = timeouts.due();
         // An unknown outcome would use up its key, or be final.
-        let is_critical = outgoing.head.headers.contains_key("idempotency-key")
+        let is_critical = outgoing.head.headers.contains_key(&IDEMPOTENCY_KEY)
             || outgoing.head.extensions.get::<crate::SentOnce>().is_some();
         loop {
             if due.is_some_and(|due| due.expired(self.world().mono())) {

@@ -6,7 +6,7 @@
 //! | a slot of a group | `STORE/GROUP/SLOT; epoch=N` |
 
 use super::LockStore;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use outrigger_coordination::Fence;
 use outrigger_server::{
     Host,
@@ -28,7 +28,8 @@ pub(crate) fn slot_fence((store, group): (&str, &str), slot: u32, epoch: u64) ->
 
 /// Parses the fences in `headers`: the locks and slots that must still be held for a write to succeed.
 pub fn fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fault> {
-    let given = headers.get_all(names::IF_FENCE).iter();
+    static IF_FENCE: HeaderName = HeaderName::from_static(names::IF_FENCE);
+    let given = headers.get_all(&IF_FENCE).iter();
     let fences = given.map(|value| parse_fence(host, value.to_str().ok()?));
     let fences: Option<Vec<Result<Fence, Fault>>> = fences.collect();
     let fences = fences.filter(|fences| fences.len() <= FENCES_MAX).ok_or_else(|| {

@@ -212,7 +212,8 @@ async fn get(
         Ok((Tally::read((store.store(), name), encryption, &physical).await?.value.unwrap_or(0), 0))
     };
     let result = store.run("get", x.deadline, read_class, sum).await;
-    let value = store.read(result, &codes::STATE_GET, &format!("get the counter {key} from"))?;
+    let value =
+        store.read(result, &codes::STATE_GET, format_args!("get the counter {key} from"))?;
     Ok(AtRevision::of(&store, Json(Counter { value })))
 }
 

@@ -7,7 +7,7 @@ use crate::{
     apply::Guard,
 };
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderName, StatusCode};
 use outrigger_coordination::Fence;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{Space, StoreFault, Write};
@@ -206,6 +206,9 @@ pub(super) fn is_upsert(operation: &str) -> Result<bool, Fault> {
     }
 }
 
+/// Parsed once, since every read looks for it.
+static REVISION: HeaderName = HeaderName::from_static(names::REVISION);
+
 impl StateStore<'_> {
     pub(super) fn host(&self) -> &Host {
         self.host
@@ -218,7 +221,7 @@ impl StateStore<'_> {
         headers: &HeaderMap,
     ) -> Result<Self, Fault> {
         let consistency = check_consistency(consistency)?;
-        let seen = headers.get(names::REVISION).filter(|value| !value.is_empty()).map(|value| {
+        let seen = headers.get(&REVISION).filter(|value| !value.is_empty()).map(|value| {
             let revision = value.to_str().ok().and_then(|text| text.trim().parse().ok());
             revision.ok_or_else(|| {
                 malformed(&format!(
@@ -378,7 +381,9 @@ impl StateStore<'_> {
             let operation = if single.is_some() { "get" } else { "bulk_get" };
             let result = self.read_cached((operation, physical), deadline).await;
             let items = match single {
-                Some(key) => self.read(result, &codes::STATE_GET, &format!("get {key} from"))?,
+                Some(key) => {
+                    self.read(result, &codes::STATE_GET, format_args!("get {key} from"))?
+                }
                 None => self.read(result, &codes::STATE_BULK_GET, "get keys from")?,
             };
             // Values that were the same before and after a look at the marks were free at that moment.
@@ -662,10 +667,11 @@ impl StateStore<'_> {
         &self,
         result: Result<Result<(T, u64), GetError>, GaveUp>,
         entry: &'static Entry,
-        what: &str,
+        what: impl Display,
     ) -> Result<T, Fault> {
-        let what = format!("could not {what} state store {}", self.name());
-        let fault = |reason: &dyn Display| Fault::new(entry, format!("{what}: {reason}"));
+        let fault = |reason: &dyn Display| {
+            Fault::new(entry, format!("could not {what} state store {}: {reason}", self.name()))
+        };
         let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
         let (found, revision) = result.map_err(|error| {
             let fault = fault(&error);

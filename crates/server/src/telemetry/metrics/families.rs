@@ -81,6 +81,11 @@ where
         Self { family, known: Arc::new(Mutex::new(known)), names }
     }
 
+    /// A number that no other living family has.
+    pub(super) fn id(&self) -> usize {
+        Arc::as_ptr(&self.known).addr()
+    }
+
     /// The metric with these labels.
     pub fn of(&self, app: &AppLabels, values: [LabelValue; N]) -> K {
         let set = LabelSet { app: app.clone(), names: self.names, values };

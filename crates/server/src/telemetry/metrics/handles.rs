@@ -4,15 +4,19 @@
 //! costs more than the recording. Here the table is replaced whole when it grows, which it does a few dozen times in the
 //! life of a process, and readers only read.
 
-use super::kinds::{AtomicCounter, AtomicHistogram};
+use super::{
+    kinds::{AtomicCounter, AtomicHistogram},
+    labels::LabelValue,
+};
 use arc_swap::ArcSwap;
+use foldhash::fast::RandomState;
 use std::{collections::HashMap, fmt, hash::Hash, sync::Arc};
 
 /// The maximum number of entries in a table. Further metrics are looked up in their family each time.
 const ENTRIES_MAX: usize = 1_000;
 
 /// A copy-on-write map from keys to metric handles.
-pub(crate) struct Handles<K, V>(ArcSwap<HashMap<K, Arc<V>>>);
+pub(crate) struct Handles<K, V>(ArcSwap<HashMap<K, Arc<V>, RandomState>>);
 
 impl<K, V> Default for Handles<K, V> {
     fn default() -> Self {
@@ -82,6 +86,16 @@ pub(crate) struct CallHandles {
     pub(crate) latencies: Vec<AtomicHistogram>,
 }
 
+/// The most labels of an operation whose metrics are cached.
+pub(crate) const TIMED_LABELS_MAX: usize = 4;
+
+/// The metrics that record any other operation.
+#[derive(Debug)]
+pub(crate) struct TimedHandles {
+    pub(crate) count: AtomicCounter,
+    pub(crate) latency: AtomicHistogram,
+}
+
 /// The tables of one app.
 #[derive(Debug, Default)]
 pub(crate) struct HandleTables {
@@ -91,4 +105,6 @@ pub(crate) struct HandleTables {
     pub(crate) calls: Handles<(String, StaticStrId, u16, u32), CallHandles>,
     /// By component, operation and success.
     pub(crate) components: Handles<(usize, StaticStrId, bool), OperationHandles>,
+    /// By the ids of the two families, and the labels.
+    pub(crate) timed: Handles<([usize; 2], [Option<LabelValue>; TIMED_LABELS_MAX]), TimedHandles>,
 }

@@ -335,8 +335,19 @@ impl AppMetrics {
         labels: [LabelValue; N],
         took: Duration,
     ) {
-        count.of(&self.app, labels.clone()).add(1);
-        latency.of(&self.app, labels).observe(took);
+        let make = || handles::TimedHandles {
+            count: count.of(&self.app, labels.clone()),
+            latency: latency.of(&self.app, labels.clone()),
+        };
+        let record = |metrics: &handles::TimedHandles| {
+            metrics.count.add(1);
+            metrics.latency.observe(took);
+        };
+        if N > handles::TIMED_LABELS_MAX {
+            return record(&make());
+        }
+        let key = ([count.id(), latency.id()], std::array::from_fn(|at| labels.get(at).cloned()));
+        self.tables.timed.with(key, make, record);
     }
 
     /// Records a health probe of the app.
