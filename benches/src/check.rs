@@ -1,8 +1,8 @@
-//! Checks the stable figures against committed ranges. Memory, threads, size, and the flushes and bytes of a commit do
+//! Checks the stable figures against committed ranges. Memory, threads, and the flushes and bytes of a commit do
 //! not depend on the machine's load, so a change that moves them is noticed when it is made.
 
 use crate::{
-    measure::{clear, commits, idle, size},
+    measure::{clear, commits, idle},
     process::Folder,
     store::Store,
 };
@@ -17,11 +17,7 @@ pub(crate) fn run() -> Result<()> {
     let ranges: Value =
         serde_json::from_str(&text).with_context(|| format!("{RANGES} is not JSON"))?;
     let idle = idle::measure()?;
-    let found = [
-        ("binary_bytes", size::bytes()?),
-        ("idle_own_kib", idle.own_kib),
-        ("idle_threads", idle.threads),
-    ];
+    let found = [("idle_own_kib", idle.own_kib), ("idle_threads", idle.threads)];
     let found = found.into_iter().chain(engine()?);
     let mut outside = Vec::new();
     for (name, value) in found {

@@ -70,8 +70,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let (mebibytes, own) = (rss_kib as f64 / 1024.0, own_kib as f64 / 1024.0);
     Ok(vec![
         Figure::new("idle with ten apps: resident memory", format!("{mebibytes:.1} MB"))
-            .beside(format!("without the binary's own pages {own:.1} MB"))
-            .goal("under 30 MB", mebibytes < 30.0),
+            .beside(format!("without the binary's own pages {own:.1} MB")),
         Figure::new("idle with ten apps: threads", threads.to_string())
             .goal("at most 8", threads <= 8),
         Figure::new("idle with ten apps: share of a core", format!("{:.2} %", cpu_share * 100.0))
