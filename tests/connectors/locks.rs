@@ -7,8 +7,16 @@ use futures_util::future::{BoxFuture, join_all};
 use outrigger_coordination::{AnyLocks, LockRequest, Locks, Mode, Released};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::{Space, memory::Memory};
-use outrigger_tests::{servers::Redis, table::Table};
+use outrigger_tests::{
+    servers::Redis,
+    table::Table,
+    wait::{SOON, WaitLimit},
+};
 use std::time::Duration;
+
+/// The lifetime of a lock that has to outlast the next few requests, also on a busy machine.
+const FIRST_LIFETIME_MS: u64 = 3_000;
+const POLL_EVERY: Duration = Duration::from_millis(50);
 
 type Case = for<'a> fn(&'a AnyLocks) -> BoxFuture<'a, Result<()>>;
 
@@ -69,26 +77,29 @@ async fn one_owner(locks: &AnyLocks) -> Result<()> {
 
 async fn lifetime(locks: &AnyLocks) -> Result<()> {
     ensure!(take(locks, "short", "a", 300).await?, "a free lock is refused");
-    world().sleep(Duration::from_millis(500)).await;
-    ensure!(take(locks, "short", "b", 300).await?, "it is still held");
+    let limit = WaitLimit::of(SOON);
+    while !take(locks, "short", "b", 300).await? {
+        ensure!(!limit.is_over(), "it is still held");
+        world().sleep(POLL_EVERY).await;
+    }
     Ok(())
 }
 
 async fn renewing(locks: &AnyLocks) -> Result<()> {
-    ensure!(take(locks, "renewed", "a", 400).await?, "a free lock is refused");
+    ensure!(take(locks, "renewed", "a", FIRST_LIFETIME_MS).await?, "a free lock is refused");
     let renew = async |owner| {
         let ttl = Duration::from_secs(60);
         locks.renew(("renewed", owner), None, ttl, due()).await
     };
     ensure!(renew("b").await?.is_none(), "renewed by another one");
     ensure!(renew("a").await?.is_some(), "not renewed by its owner");
-    world().sleep(Duration::from_millis(600)).await;
+    world().sleep(Duration::from_millis(FIRST_LIFETIME_MS) + POLL_EVERY).await;
     ensure!(!take(locks, "renewed", "b", 400).await?, "it ended all the same");
     Ok(())
 }
 
 async fn waiting(locks: &AnyLocks) -> Result<()> {
-    ensure!(take(locks, "awaited", "a", 400).await?, "a free lock is refused");
+    ensure!(take(locks, "awaited", "a", FIRST_LIFETIME_MS).await?, "a free lock is refused");
     let request = LockRequest::exclusive("awaited", "b", Duration::from_secs(60));
     let soon = Deadline::after(&*world(), Duration::from_millis(50));
     ensure!(locks.acquire(&request, soon).await.is_err(), "it was had while it was held");

@@ -10,6 +10,7 @@ use outrigger_state::{AnyStore, ApplyError, Change, Delete, Item, Set, Store, Tt
 use outrigger_tests::{
     servers::{Postgres, Redis},
     table::Table,
+    wait::{SOON, WaitLimit},
 };
 use std::time::Duration;
 
@@ -158,16 +159,20 @@ async fn all_or_none(store: &AnyStore) -> Result<()> {
 }
 
 async fn lifetimes(store: &AnyStore) -> Result<()> {
-    // Some systems count in whole seconds.
-    let short = || Ttl::After(Duration::from_secs(1));
-    set(store, Set::new("short", "1").expiring(short())).await?;
+    // Long enough for the next requests on a busy machine. Some systems count in whole seconds.
+    let short = || Ttl::After(Duration::from_secs(4));
+    // In this order, "kept" would have expired by the time that "short" has.
     set(store, Set::new("kept", "1").expiring(short())).await?;
+    set(store, Set::new("short", "1").expiring(short())).await?;
     ensure!(existing(store, "short").await?.expires_at.is_some(), "no end is told");
     // A write without a TTL removes the old TTL.
     set(store, Set::new("kept", "2")).await?;
     ensure!(existing(store, "kept").await?.expires_at.is_none(), "it still ends");
-    world().sleep(Duration::from_millis(2_100)).await;
-    ensure!(store.get("short").await?.is_none(), "it is still there");
+    let limit = WaitLimit::of(SOON);
+    while store.get("short").await?.is_some() {
+        ensure!(!limit.is_over(), "it is still there");
+        world().sleep(Duration::from_millis(100)).await;
+    }
     ensure!(existing(store, "kept").await?.data == "2", "it changed");
     Ok(())
 }

@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Rules: everything listens on 127.0.0.1 on ports below the range that outgoing connections use; tests poll until a
-//! deadline ([`wait`]), and never sleep for a guessed time; a missing tool fails the test that needs it, with
-//! installation instructions.
+//! deadline ([`wait`]), and never sleep for a guessed time; a test that cannot run here says why
+//! ([`skip`]).
 #![forbid(unsafe_code)]
 
 pub mod app;
@@ -27,6 +27,7 @@ pub mod ports;
 pub mod proxy;
 pub mod scenario;
 pub mod servers;
+pub mod skip;
 pub mod table;
 pub mod tools;
 pub mod wait;

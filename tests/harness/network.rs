@@ -3,7 +3,7 @@
 //! Namespaces belong to threads. So the test runs on a thread that has the bridge and its own mounts, and whatever is done
 //! on a machine runs on a thread that has entered it. All of it is gone when the test ends, however it ends.
 
-use crate::Folder;
+use crate::{Folder, skip};
 use anyhow::{Context, Result, ensure};
 use nix::{
     errno::Errno,
@@ -57,8 +57,8 @@ fn ip(lines: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Runs `test` on a thread with its own mounts and its own loopback, where all ports are free. It is passed over where this
-/// user may not create namespaces.
+/// Runs `test` on a thread with its own mounts and its own loopback, where all ports are free. It is skipped where this user
+/// may not create namespaces.
 ///
 /// # Errors
 /// Those of `test`, and when the loopback cannot be set up.
@@ -66,7 +66,7 @@ pub fn alone(test: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     on_new_thread(|| {
         match unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS) {
             Err(Errno::EPERM) => {
-                eprintln!("passed over: this user may not create network namespaces");
+                skip::because("network namespaces need root");
                 return Ok(());
             }
             unshared => unshared?,
@@ -77,7 +77,7 @@ pub fn alone(test: impl FnOnce() -> Result<()> + Send) -> Result<()> {
 }
 
 impl Network {
-    /// Runs `test` with a new network. It is passed over where this user may not create namespaces.
+    /// Runs `test` with a new network. It is skipped where this user may not create namespaces.
     ///
     /// # Errors
     /// Those of `test`, and when the network cannot be set up.

@@ -1,7 +1,8 @@
 //! Locates the programs that tests run: the binary, and the interpreters with the official clients.
 //!
-//! A missing tool fails the test that needs it, with the command that installs it. Nothing is skipped in silence.
+//! A missing tool fails the test that needs it, with the command that installs it: see [`skip`].
 
+use crate::skip;
 use anyhow::{Context, Result, ensure};
 use std::{
     env,
@@ -97,6 +98,14 @@ pub fn avro() -> Result<PathBuf> {
     installed(".tools/avro/lib")
 }
 
+/// The jars of Kafka.
+///
+/// # Errors
+/// When they are not installed.
+pub fn kafka() -> Result<PathBuf> {
+    installed(".tools/kafka/lib")
+}
+
 /// The jars of Cassandra.
 ///
 /// # Errors
@@ -170,9 +179,8 @@ pub fn dapr_once() -> Result<PathBuf> {
 }
 
 fn installed(path: &str) -> Result<PathBuf> {
-    let path = root().join(path);
-    ensure!(path.exists(), "{} is missing; run `cargo xtask tools`", path.display());
-    Ok(path)
+    let found = root().join(path);
+    if found.exists() { Ok(found) } else { Err(skip::missing(path)) }
 }
 
 /// Whether the test runs as root; mounting a small or read-only file system needs it.

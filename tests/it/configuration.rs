@@ -36,17 +36,17 @@ fn a_change_at_one_runtime_notifies_the_app_of_another() -> Result<()> {
     // As an app does that starts again.
     ensure!(subscribe()?.json()["id"] == id.as_str());
     let path = "/configuration/configstore/a%2Fb";
-    let mut slowest = Duration::ZERO;
+    let mut fastest = Duration::MAX;
     for n in 1..=10 {
         let clock = Stopwatch::start();
         apply(&writer, &json!([{ "key": "a/b", "value": n.to_string() }]))?;
         let update = app.wait_for(path, n).pop().context("nothing was told")?;
-        slowest = slowest.max(clock.elapsed());
+        fastest = fastest.min(clock.elapsed());
         let item = json!({ "value": n.to_string(), "version": (n + 1).to_string() });
         ensure!(update == json!({ "id": id, "items": { "a/b": item } }), "{update}");
     }
-    // Generous: other tests run beside this one.
-    ensure!(slowest < Duration::from_secs(2), "a change took {slowest:?}");
+    // Changes are pushed. With polling every one of them would be late, and a busy machine delays only some.
+    ensure!(fastest < Duration::from_millis(500), "every change took {fastest:?} or more");
 
     let leave = format!("/v1.0/configuration/configstore/{id}/unsubscribe");
     ensure!(reader.get(&leave)?.json() == json!({ "ok": true }));

@@ -148,7 +148,7 @@ fn a_session_kept_by_heartbeats_holds_many_locks() -> Result<()> {
     let data = Folder::new("locks-sessions")?;
     let (one, other) = (sidecar("one", &data)?, sidecar("other", &data)?);
     let sessions = "/v1.0-alpha1/sessions/locks";
-    let opened = one.post(sessions, &json!({ "name": "worker", "expiryInSeconds": 1.5 }))?.json();
+    let opened = one.post(sessions, &json!({ "name": "worker", "expiryInSeconds": 4.5 }))?.json();
     let id = opened["session"].as_str().context("no session")?.to_owned();
     let path = format!("{sessions}/{id}");
     let take = |node: &Node, resource: &str, more: &Value| -> Result<Value> {
@@ -164,9 +164,9 @@ fn a_session_kept_by_heartbeats_holds_many_locks() -> Result<()> {
     for resource in ["a", "b"] {
         ensure!(take(&one, resource, &json!({ "session": id }))?["success"] == true);
     }
-    // Twice its lifetime, and heartbeats through the other process.
+    // Longer than its lifetime, and heartbeats through the other process.
     let clock = Stopwatch::start();
-    while clock.elapsed() < Duration::from_secs(3) {
+    while clock.elapsed() < Duration::from_secs(5) {
         let renewed = other.post(&path, &json!({}))?;
         ensure!(renewed.status == 200, "{renewed:?}");
         thread::sleep(Duration::from_millis(300));

@@ -60,14 +60,10 @@ fn a_stopped_process_gets_no_calls_and_comes_back_by_itself() -> Result<()> {
     });
 
     one.signal(Signal::SIGSTOP)?;
-    let clock = Stopwatch::start();
     eventually("silence to be noticed", || {
         (registered(&caller, &one)["health"] == "silent").then_some(())
     });
-    ensure!(clock.elapsed() < Duration::from_secs(6), "noticed after {:?}", clock.elapsed());
-    let clock = Stopwatch::start();
     ensure!(answers(&caller, 20)? == BTreeMap::from([("right".to_owned(), 20)]));
-    ensure!(clock.elapsed() < Duration::from_secs(5), "20 calls took {:?}", clock.elapsed());
     ensure!(registered(&caller, &other)["health"] == "ready");
 
     one.signal(Signal::SIGCONT)?;

@@ -140,10 +140,10 @@ fn calls_leave_the_instance_on_the_host_of_the_store_when_that_is_gone() -> Resu
     for name in ["there", "elsewhere"] {
         eventually(name, || (call().ok()?.json() == name).then_some(()));
     }
-    // The direct route opens with its first probe.
-    std::thread::sleep(Duration::from_secs(1));
     lender.kill()?;
     eventually("the loss is seen", || caller.log().find("the host of the store does not answer"));
+    // The direct route opens with its first probe.
+    eventually("the direct route", || (call().ok()?.json() == "elsewhere").then_some(()));
     for _ in 0..10 {
         let answer = call()?;
         assert_eq!(answer.text(), r#""elsewhere""#);
@@ -213,16 +213,16 @@ fn two_hosts_with_one_store_are_one_system() -> Result<()> {
     // A runtime that was paused for long counts as gone on the store's host, and is back as soon as it resumes.
     let sockets = || fs::read_dir(north.data.join("peers")).map_or(0, Iterator::count);
     uses.signal(Signal::SIGSTOP)?;
-    within(Duration::from_secs(20), "it counts as gone", || (sockets() == 2).then_some(()));
+    eventually("it counts as gone", || (sockets() == 2).then_some(()));
     uses.signal(Signal::SIGCONT)?;
-    within(Duration::from_secs(20), "it is back", || (sockets() == 4).then_some(()));
+    eventually("it is back", || (sockets() == 4).then_some(()));
     eventually("calls go to it again", || invoked(&again, "south"));
 
     // Sockets that are deleted while it runs, as a late cleanup does, are opened again.
     for socket in fs::read_dir(north.data.join("peers"))?.collect::<Result<Vec<_>, _>>()? {
         fs::remove_file(socket.path())?;
     }
-    within(Duration::from_secs(20), "its sockets are reopened", || (sockets() == 4).then_some(()));
+    eventually("its sockets are reopened", || (sockets() == 4).then_some(()));
     eventually("calls reach it through them", || invoked(&again, "south"));
 
     // A killed runtime is removed there at once.

@@ -1,11 +1,11 @@
-//! The data folder in every state a disk can be in. Mounting needs root; without it these tests fail rather than skip.
+//! The data folder in every state a disk can be in. The tests that mount a file system need root.
 
 use anyhow::{Result, ensure};
 use nix::{
     mount::{MntFlags, MsFlags, mount, umount2},
     sys::signal::Signal,
 };
-use outrigger_tests::{Folder, Node, Start, eventually, tools, wait};
+use outrigger_tests::{Folder, Node, Start, eventually, skip, tools, wait};
 use serde_json::json;
 use std::path::Path;
 
@@ -14,7 +14,7 @@ struct Small(Folder);
 
 impl Small {
     fn new(size: &str) -> Result<Self> {
-        ensure!(tools::is_root(), "this test mounts a small file system and must run as root");
+        ensure!(tools::is_root(), "{}mounting needs root\n", skip::MARK);
         let folder = Folder::new("small")?;
         let options = format!("size={size}");
         mount(

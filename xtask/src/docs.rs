@@ -127,11 +127,11 @@ fn describe(binary: &Path, page: &mut String, command: &[&str], settings: &[Stri
     Ok(())
 }
 
-/// The first word of every line below `Commands:`.
+/// The first word of every line below a heading that starts with `Commands`.
 pub(crate) fn commands(help: &str) -> Vec<&str> {
-    let below = help.lines().skip_while(|line| line.trim() != "Commands:").skip(1);
-    let lines = below.take_while(|line| line.starts_with(' '));
-    lines
+    let lists = help.split("\n\n").filter(|paragraph| paragraph.starts_with("Commands"));
+    lists
+        .flat_map(str::lines)
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
         .filter(|command| *command != "help")

@@ -83,7 +83,7 @@ fn others_fill_the_file_system() {
     };
     let mount = format!("mount -t tmpfs -o size=12m none '{dir}'");
     if !own(&mount).output().is_ok_and(|output| output.status.success()) {
-        println!("no disk was filled on this machine: it allows no mount namespaces");
+        println!("cannot run here: this user may not create mount namespaces");
         return;
     }
     let test = std::env::current_exe().unwrap();

@@ -44,7 +44,7 @@ fn other_user() {
 #[test]
 fn another_user_is_disconnected() {
     if !geteuid().is_root() {
-        return println!("only root can be another user: nothing was tested");
+        return println!("cannot run here: only root can be another user");
     }
     let folder = tempfile::tempdir().unwrap();
     let program = folder.path().join("child");

@@ -281,8 +281,7 @@ fn logins() -> Vec<String> {
 }
 
 fn java(class: &str) -> Result<Command> {
-    let jars: PathBuf = tools::root().join(".tools/kafka/lib");
-    ensure!(jars.is_dir(), "{} is missing; run `cargo xtask tools`", jars.display());
+    let jars = tools::kafka()?;
     let mut command = Command::new("java");
     // A small heap, and fast start-up rather than peak performance.
     command.args(["-Xms64m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);

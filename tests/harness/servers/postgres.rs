@@ -3,7 +3,7 @@
 //! The user `postgres` needs no password; every other user does. The certificate is for the name `localhost` only.
 
 use super::Process;
-use crate::{Folder, ports, tools, wait};
+use crate::{Folder, ports, skip, tools, wait};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     net::TcpStream,
@@ -83,7 +83,7 @@ impl Postgres {
     /// # Errors
     /// When it cannot be started.
     pub fn pgbouncer(&self) -> Result<(Process, u16)> {
-        ensure!(Path::new(PGBOUNCER).exists(), "PgBouncer is missing; run `cargo xtask tools`");
+        ensure!(Path::new(PGBOUNCER).exists(), skip::missing("PgBouncer"));
         let port = ports::free();
         // Round robin: consecutive transactions of a client get different connections.
         let settings = format!(
@@ -188,7 +188,7 @@ fn folder() -> Result<PathBuf> {
     let versions = std::fs::read_dir(PROGRAMS).into_iter().flatten().flatten();
     let folders = versions.map(|version| version.path().join("bin"));
     let found = folders.filter(|folder| folder.join("postgres").exists()).max();
-    found.context("PostgreSQL is missing; run: apt-get install --no-install-recommends postgresql")
+    found.ok_or_else(|| skip::missing("PostgreSQL"))
 }
 
 fn program(name: &str, arguments: &[&str]) -> Result<Command> {

@@ -1,7 +1,7 @@
 //! Redis and Valkey for tests: one server, one with Sentinels, or a cluster.
 
 use super::Process;
-use crate::{Folder, ports, tools, wait};
+use crate::{Folder, ports, skip, tools, wait};
 use anyhow::{Context, Result, ensure};
 use std::{
     net::TcpStream,
@@ -9,8 +9,6 @@ use std::{
     process::{Command, Stdio},
     sync::OnceLock,
 };
-
-const INSTALL: &str = "sudo apt-get install --no-install-recommends redis-server redis-sentinel";
 
 /// A server. On drop it stops, and its data is removed.
 #[derive(Debug)]
@@ -205,7 +203,7 @@ impl Sentinel {
 
 fn run(command: &Command, folder: &Folder, port: u16) -> Result<Process> {
     let found = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
-    found.with_context(|| format!("redis-server is missing; run: {INSTALL}"))?;
+    found.map_err(|_| skip::missing("redis-server"))?;
     let process = Process::spawn(command, folder.path())?;
     wait::eventually("Redis listens", || TcpStream::connect(("127.0.0.1", port)).ok());
     Ok(process)

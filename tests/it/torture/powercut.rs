@@ -165,10 +165,9 @@ fn one(
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "a machine that cannot do it says so")]
 fn ten_power_cuts_lose_nothing() -> Result<()> {
     if let Some(obstacle) = obstacle() {
-        println!("no power was cut on this machine: {obstacle}");
+        outrigger_tests::skip::because(obstacle);
         return Ok(());
     }
     let mut summary = cut_repeatedly(10)?;
