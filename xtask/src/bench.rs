@@ -26,12 +26,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         ("nginx", "nginx"),
         ("haproxy", "haproxy"),
     ];
-    let missing: Vec<&str> = needed
-        .iter()
-        .filter(|(program, _)| !shell::exists(program))
-        .map(|(_, package)| *package)
-        .collect();
-    tools::debian(&missing)?;
+    tools::debian(&tools::absent(&needed))?;
     shell::run(&mut build())?;
     let (flags, names): (Vec<String>, Vec<String>) =
         arguments.iter().cloned().partition(|argument| argument == "--save");
@@ -106,10 +101,7 @@ fn policies() -> Result<Vec<String>> {
 
 /// Compares the figures that do not depend on the machine's mood with `benches/ranges.json`.
 pub(crate) fn check() -> Result<()> {
-    // These figures are counts, not times, so the benchmarks need no optimisation.
-    shell::run(
-        build().args(["--config", "profile.release.package.outrigger-benches.opt-level=0"]),
-    )?;
+    shell::run(&mut build())?;
     shell::run(&mut bench_command(&["--check"])?)
 }
 

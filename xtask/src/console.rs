@@ -37,15 +37,19 @@ pub(crate) fn check() -> Result<()> {
     node(&[&[BIOME, "ci", "--error-on-warnings"], &[TYPESCRIPT], &["build.mjs", "--check"]])
 }
 
-/// Installs Chromium, unless it is on the path or `CHROMIUM` names a browser.
-pub(crate) fn browser() -> Result<()> {
-    let is_there = std::env::var_os("CHROMIUM").is_some() || shell::exists("chromium");
-    tools::debian(if is_there { &[] } else { &["chromium", "fonts-inter"] })
+/// Whether Chromium is on the path, or `CHROMIUM` names a browser.
+pub(crate) fn has_browser() -> bool {
+    std::env::var_os("CHROMIUM").is_some() || shell::exists("chromium")
+}
+
+/// The Debian packages that are missing for the journeys.
+pub(crate) fn browser_packages() -> &'static [&'static str] {
+    if has_browser() { &[] } else { &["chromium", "fonts-inter"] }
 }
 
 /// Runs the journeys in Chromium, and answers where the pictures of the screens are.
 pub(crate) fn journeys(binary: &Path) -> Result<PathBuf> {
-    browser()?;
+    tools::debian(browser_packages())?;
     let pictures = shell::target()?.join("console");
     fs::create_dir_all(&pictures)?;
     let mut command = node_command()?;

@@ -19,6 +19,11 @@ const SECONDS_MAX: u32 = 60;
 const TICK: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(binary: &Path, only: &[String]) -> Result<()> {
+    folders(only)?.iter().try_for_each(|folder| run_one(binary, folder))
+}
+
+/// The examples whose names contain one of `only`, or all.
+pub(crate) fn folders(only: &[String]) -> Result<Vec<PathBuf>> {
     let mut folders: Vec<PathBuf> = fs::read_dir("examples")
         .context("there is no examples folder")?
         .filter_map(|entry| entry.ok().map(|entry| entry.path()))
@@ -29,17 +34,23 @@ pub(crate) fn run(binary: &Path, only: &[String]) -> Result<()> {
         .collect();
     folders.sort();
     ensure!(!folders.is_empty(), "no example matches {only:?}");
-    for folder in &folders {
-        check(binary, folder).with_context(|| format!("example {}", folder.display()))?;
-        shell::say(&format!("    example {}: as promised", folder.display()));
-    }
+    Ok(folders)
+}
+
+pub(crate) fn run_one(binary: &Path, folder: &Path) -> Result<()> {
+    check(binary, folder).with_context(|| format!("example {}", folder.display()))?;
+    shell::say(&format!("    example {}: as promised", folder.display()));
     Ok(())
+}
+
+pub(crate) fn needs_go(folder: &Path) -> bool {
+    folder.join("go.mod").is_file()
 }
 
 fn check(binary: &Path, folder: &Path) -> Result<()> {
     let readme = fs::read_to_string(folder.join("README.md"))?;
     let (line, promise) = session(&readme).context("the README has no `console` block")?;
-    if folder.join("go.mod").is_file() {
+    if needs_go(folder) {
         // Build before the timeout starts: the first build takes half a minute.
         let mut go =
             shell::command("go", &[&["build"], GO_UNOPTIMISED, &["-o", "component", "."]].concat());

@@ -20,7 +20,6 @@ mod torture;
 
 use anyhow::{Result, bail};
 use std::{path::PathBuf, process::ExitCode};
-use test::Size;
 
 const USAGE: &str = "\
 usage: cargo xtask VERB
@@ -30,15 +29,16 @@ usage: cargo xtask VERB
   advisories      known vulnerabilities of the dependencies; needs the network
   test            everything a change must pass; installs what the tests need
   test --fast     only the tests of the crates
-  test --long     also the release build, stable figures, all crash recovery, many seeds, servers with several nodes
-  ci              another name for `test`, with the environment made as strict as it gets
+  test --long     also the slow checks, which are listed below
+  test --long PART..  only those parts
+  ci              another name for `test`
   docs            write the generated reference pages
   docs --check    fail when a generated page is not what the code says
   console         build the page of the web console; --check only checks it
   console --journeys  use the console in Chromium, and write docs/console.png
   examples        run every example and compare what it says with what it promises
   bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/results.md
-  bench --check   compare the stable figures (memory, threads, size) with benches/ranges.json
+  bench --check   compare the stable figures (memory, threads, flushes) with benches/ranges.json
   torture         crash the store: simulated disks (--seeds N), kill -9 (--rounds N), power cuts (--cuts N), three nodes (--cluster N)
   torture --seed S  play one seed of the simulation again
   sim             a simulated cluster under faults: --seeds N of each invariant, --from S, --only NAME
@@ -47,9 +47,6 @@ usage: cargo xtask VERB
   tools           install what the tests need, and say what cannot be installed";
 
 fn main() -> ExitCode {
-    if let Some(ended) = checked::as_rustdoc() {
-        return ended;
-    }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match dispatch(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
@@ -69,12 +66,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "tidy" => tidy::run(),
         "deny" => deny::run(),
         "advisories" => deny::advisories(),
-        "test" | "ci" => test::run(match rest {
-            [] => Size::Usual,
-            [size] if size == "--fast" => Size::Fast,
-            [size] if size == "--long" => Size::Long,
-            _ => bail!("test takes --fast or --long"),
-        }),
+        "test" | "ci" => test::run(rest),
         "console" => console::run(rest),
         "dist" => dist::run(rest),
         "docs" => docs::run(&binary()?, flag("--check")),
@@ -84,7 +76,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "sim" => sim::run(rest),
         "tools" => tools::install(),
         "" | "help" | "--help" | "-h" => {
-            shell::say(USAGE);
+            shell::say(&format!("{USAGE}\n\nthe parts of test --long:\n\n{}", test::long::list()));
             Ok(())
         }
         other => bail!("there is no verb '{other}'\n\n{USAGE}"),

@@ -8,37 +8,9 @@ use std::{
     ffi::OsStr,
     io::{BufRead, BufReader, Write as _},
     path::PathBuf,
-    process::{Command, ExitStatus, Stdio},
+    process::{Command, Stdio},
     time::Instant,
 };
-
-/// The result counts of a test run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
-    pub(crate) passed: usize,
-    pub(crate) failed: usize,
-}
-
-impl Tally {
-    pub(crate) fn add(&mut self, other: Self) {
-        self.passed += other.passed;
-        self.failed += other.failed;
-    }
-
-    /// Reads one line of a test harness' output: `test result: ok. 3 passed; 0 failed; ...`.
-    fn count(&mut self, line: &str) {
-        let Some(result) = line.strip_prefix("test result: ") else { return };
-        let words: Vec<&str> = result.split([' ', ';', '.']).filter(|w| !w.is_empty()).collect();
-        for pair in words.windows(2) {
-            let number = pair[0].parse().unwrap_or(0);
-            match pair[1] {
-                "passed" => self.passed += number,
-                "failed" => self.failed += number,
-                _ => {}
-            }
-        }
-    }
-}
 
 /// Prints a progress line.
 #[expect(clippy::print_stdout, reason = "this is the one place where tasks speak")]
@@ -136,38 +108,9 @@ pub(crate) fn exists(program: &str) -> bool {
     })
 }
 
-/// Runs a test command, shows its output and counts its results. A failing test is counted, not an error; a command
-/// that fails without a failing test (it did not compile, it crashed) is.
-pub(crate) fn tally(command: &mut Command) -> Result<Tally> {
-    say(&format!("    $ {}", shown(command)));
-    let mut child = command.stdout(Stdio::piped()).spawn()?;
-    let mut tally = Tally::default();
-    let out = child.stdout.take().context("no standard output")?;
-    for line in BufReader::new(out).lines() {
-        let line = line?;
-        tally.count(&line);
-        say(&line);
-    }
-    counted(command, child.wait()?, tally)
-}
-
-/// The same for a command that runs beside others: its output is shown in one piece when it has ended.
-pub(crate) fn tally_at_end(command: &mut Command) -> Result<Tally> {
-    say(&format!("    $ {}", shown(command)));
-    let output = command.output().with_context(|| format!("cannot run {}", shown(command)))?;
-    let [out, errors] =
-        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    say(&format!("    ended: {}\n{errors}{}", shown(command), out.trim()));
-    let mut tally = Tally::default();
-    out.lines().for_each(|line| tally.count(line));
-    counted(command, output.status, tally)
-}
-
-fn counted(command: &Command, status: ExitStatus, tally: Tally) -> Result<Tally> {
-    if !status.success() && tally.failed == 0 {
-        bail!("`{}` failed with {status} before its tests ran to their end", shown(command));
-    }
-    Ok(tally)
+/// Whether this is root, who can install system packages, mount file systems and create network namespaces.
+pub(crate) fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
 }
 
 /// Runs a step of a task under a title, with the time it took.
@@ -181,26 +124,12 @@ pub(crate) fn step<T>(title: &str, work: impl FnOnce() -> Result<T>) -> Result<T
     result
 }
 
-fn shown(command: &Command) -> String {
+/// The command line of `command`.
+pub(crate) fn shown(command: &Command) -> String {
     let mut text = command.get_program().to_string_lossy().into_owned();
     for argument in command.get_args() {
         text.push(' ');
         text.push_str(&argument.to_string_lossy());
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Tally;
-
-    #[test]
-    fn counts_what_the_test_harness_says() {
-        let mut tally = Tally::default();
-        tally
-            .count("test result: ok. 12 passed; 0 failed; 1 ignored; 0 measured; finished in 0.1s");
-        tally.count("test result: FAILED. 3 passed; 2 failed; 0 ignored");
-        tally.count("12 passed somewhere else");
-        assert_eq!(tally, Tally { passed: 15, failed: 2 });
-    }
 }

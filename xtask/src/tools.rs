@@ -1,8 +1,8 @@
 //! What the tests need beyond Rust, installed from package registries or asked for by name.
 //!
 //! Everything goes into `.tools/` (ignored by git), pinned by the lock files beside the test apps. System packages are
-//! installed only when a program is missing and only by root; otherwise the message says the one command to run. A
-//! tool that is there already costs a file comparison.
+//! installed only when a program is missing and only by root. Another user is told the one command to run, and the tests
+//! that need those programs are skipped. A tool that is there already costs a file comparison.
 
 mod maven;
 
@@ -40,32 +40,42 @@ pub(crate) fn install() -> Result<()> {
     python()?;
     let node = node()?;
     javascript(&node, "node", NODE_PINS)?;
-    nats()?;
-    go_program("dapr-state", "tests/apps/go", "state", GO_UNOPTIMISED)?;
-    go_program("usual-client", "tests/apps/go", "usual", GO_UNOPTIMISED)?;
-    go_program("dapr-workflow", "tests/apps/go/client", "workflow", GO_UNOPTIMISED)?;
-    go_program("dapr-actor", "tests/apps/go/client", "actor", GO_UNOPTIMISED)?;
-    go_program("dapr-once", "tests/apps/go/client", "once", GO_UNOPTIMISED)?;
-    let kafka =
-        [["org.apache.kafka", "kafka_2.13", "4.1.1"], ["org.slf4j", "slf4j-simple", "1.7.36"]];
-    maven::install("kafka", &kafka)?;
-    maven::install("cassandra", &[["org.apache.cassandra", "cassandra-all", "5.0.9"]])?;
-    maven::install("avro", &[["org.apache.avro", "avro", "1.12.1"]])?;
+    if shell::is_root() || shell::exists("go") {
+        go_programs()?;
+    }
+    if shell::exists("java") && shell::exists("mvn") {
+        java_libraries()?;
+    }
     conda("valkey", &["valkey-server=9.1.0"])?;
     conda("vault", &["vault=2.0.1"])?;
     conda("kubernetes", &["kubernetes-server=1.34.3", "etcd=3.4.16"])?;
     conda("helm", &["kubernetes-helm=4.2.0"])?;
     cargo_deny()?;
     ruff()?;
-    shell::say("    tools: everything the tests need is here");
     Ok(())
+}
+
+fn go_programs() -> Result<()> {
+    nats()?;
+    go_program("dapr-state", "tests/apps/go", "state", GO_UNOPTIMISED)?;
+    go_program("usual-client", "tests/apps/go", "usual", GO_UNOPTIMISED)?;
+    go_program("dapr-workflow", "tests/apps/go/client", "workflow", GO_UNOPTIMISED)?;
+    go_program("dapr-actor", "tests/apps/go/client", "actor", GO_UNOPTIMISED)?;
+    go_program("dapr-once", "tests/apps/go/client", "once", GO_UNOPTIMISED)
+}
+
+fn java_libraries() -> Result<()> {
+    let kafka =
+        [["org.apache.kafka", "kafka_2.13", "4.1.1"], ["org.slf4j", "slf4j-simple", "1.7.36"]];
+    maven::install("kafka", &kafka)?;
+    maven::install("cassandra", &[["org.apache.cassandra", "cassandra-all", "5.0.9"]])?;
+    maven::install("avro", &[["org.apache.avro", "avro", "1.12.1"]])
 }
 
 /// Installs cargo-deny, which comes before the other tools, and answers where it is.
 pub(crate) fn cargo_deny() -> Result<String> {
     if !shell::exists("micromamba") {
-        let absent = ["curl", "python3"].into_iter().filter(|program| !shell::exists(program));
-        debian(&absent.collect::<Vec<_>>())?;
+        debian(&absent(&[("curl", "curl"), ("python3", "python3")]))?;
     }
     fs::create_dir_all(TOOLS)?;
     conda("deny", &["cargo-deny=0.19.0"])?;
@@ -88,6 +98,15 @@ pub(crate) fn llvm_profdata() -> Result<String> {
     Ok(format!("{TOOLS}/llvm/bin/llvm-profdata"))
 }
 
+/// Installs a Rust toolchain that has the standard libraries of `targets`, and returns the folder of its programs.
+pub(crate) fn cross_toolchain(version: &str, targets: &[&str]) -> Result<PathBuf> {
+    fs::create_dir_all(TOOLS)?;
+    let mut packages = vec![format!("rust={version}")];
+    packages.extend(targets.iter().map(|target| format!("rust-std-{target}={version}")));
+    conda("cross", &packages.iter().map(String::as_str).collect::<Vec<_>>())?;
+    Ok(fs::canonicalize(format!("{TOOLS}/cross/bin"))?)
+}
+
 /// Answers where `promtool` is. Debian's package is only unpacked, since installing it would start a server.
 pub(crate) fn promtool() -> Result<String> {
     let (home, program) =
@@ -106,27 +125,42 @@ pub(crate) fn promtool() -> Result<String> {
 
 /// Debian packages for the programs that are missing.
 fn system_packages() -> Result<()> {
-    let programs = [
-        ("curl", "curl"),
-        ("mkfs.xfs", "xfsprogs"),
-        ("ip", "iproute2"),
+    // Without these, the other tools cannot be installed, or most tests cannot run.
+    let mut essential = absent(&[("curl", "curl"), ("openssl", "openssl")]);
+    if !shell::exists("python3") || !has_venv() {
+        essential.extend(["python3", "python3-venv"]);
+    }
+    debian(&essential)?;
+    let mut others = absent(&[
         ("redis-server", "redis-server"),
         ("java", "default-jre-headless"),
         ("mvn", "maven"),
-        ("openssl", "openssl"),
-    ];
-    let absent = programs.into_iter().filter(|(program, _)| !shell::exists(program));
-    let mut missing: Vec<&str> = absent.map(|(_, package)| package).collect();
-    if !shell::exists("python3") || !has_venv() {
-        missing.extend(["python3", "python3-venv"]);
-    }
+    ]);
     if !Path::new("/usr/lib/postgresql").exists() {
-        missing.push("postgresql");
+        others.push("postgresql");
     }
     if !Path::new("/usr/sbin/pgbouncer").exists() {
-        missing.push("pgbouncer");
+        others.push("pgbouncer");
     }
-    debian(&missing)
+    if shell::is_root() {
+        others.extend(absent(&[("mkfs.xfs", "xfsprogs"), ("ip", "iproute2")]));
+    }
+    debian_if_root(&others)
+}
+
+/// Of pairs of a program and its Debian package, the packages whose program is not on the path.
+pub(crate) fn absent<'a>(programs: &[(&str, &'a str)]) -> Vec<&'a str> {
+    let absent = programs.iter().filter(|(program, _)| !shell::exists(program));
+    absent.map(|(_, package)| *package).collect()
+}
+
+/// Installs Debian packages that only some tests need. A user other than root is told how, and goes on without them.
+pub(crate) fn debian_if_root(missing: &[&str]) -> Result<()> {
+    if shell::is_root() || missing.is_empty() {
+        return debian(missing);
+    }
+    shell::say(&format!("    some tests will be skipped; for them, run: {}", sudo_line(missing)));
+    Ok(())
 }
 
 /// Installs Debian packages, or says what to run where that is not possible.
@@ -138,10 +172,8 @@ pub(crate) fn debian(missing: &[&str]) -> Result<()> {
     if !shell::exists("apt-get") {
         bail!("the tests need {wanted}, and this machine has no apt-get to install them with");
     }
-    if shell::output(&mut shell::command("id", &["-u"]))?.trim() != "0" {
-        bail!(
-            "the tests need {wanted}; run: sudo apt-get install --no-install-recommends {wanted}"
-        );
+    if !shell::is_root() {
+        bail!("the tests need {wanted}; run: {}", sudo_line(missing));
     }
     let apt = |arguments: &[&str]| {
         shell::run(shell::command("apt-get", arguments).env("DEBIAN_FRONTEND", "noninteractive"))
@@ -150,6 +182,10 @@ pub(crate) fn debian(missing: &[&str]) -> Result<()> {
     let mut arguments = vec!["install", "-y", "-qq", "--no-install-recommends"];
     arguments.extend(missing);
     apt(&arguments).with_context(|| format!("the tests need the Debian packages {wanted}"))
+}
+
+fn sudo_line(packages: &[&str]) -> String {
+    format!("sudo apt-get install --no-install-recommends {}", packages.join(" "))
 }
 
 fn has_venv() -> bool {

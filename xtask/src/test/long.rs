@@ -1,0 +1,184 @@
+//! `cargo xtask test --long`: the checks that are too slow for every change. Each part builds and installs what it needs, so
+//! it can run alone: `cargo xtask test --long recovery seeds`.
+
+use super::{
+    end_to_end, platforms, rust_client,
+    tally::{self, Tally},
+    with_binary,
+};
+use crate::{
+    bench,
+    checked::{self, TestProgram},
+    shell::{self, step},
+    sim, tools,
+};
+use anyhow::{Context, Result};
+use std::path::PathBuf;
+
+struct Part {
+    name: &'static str,
+    about: &'static str,
+    run: fn() -> Result<Tally>,
+}
+
+const PARTS: &[Part] = &[
+    Part {
+        name: "first-run",
+        about: "the README's first command, and its refusal of connectors that it leaves out",
+        run: first_run,
+    },
+    Part { name: "features", about: "each connector's feature compiles alone", run: features },
+    Part {
+        name: "portable",
+        about: "the platform code for macOS, run on Linux, with the demo",
+        run: platforms::portable,
+    },
+    Part { name: "macos", about: "a type check for Apple silicon", run: platforms::macos },
+    Part { name: "arm", about: "the demo for ARM Linux, under qemu", run: platforms::arm },
+    Part { name: "links", about: "links in the documentation of the code", run: links },
+    Part { name: "alerts", about: "the alert rules, in Prometheus's own tool", run: alert_rules },
+    Part {
+        name: "figures",
+        about: "memory, threads and flushes stay in their ranges",
+        run: figures,
+    },
+    Part { name: "release", about: "the end-to-end tests on the release build", run: release },
+    Part {
+        name: "failover",
+        about: "connectors while servers with several nodes fail",
+        run: failover,
+    },
+    Part {
+        name: "recovery",
+        about: "the store crashed at every step, with planted bugs",
+        run: recovery,
+    },
+    Part { name: "seeds", about: "1,000 seeds of each simulation", run: seeds },
+];
+
+/// The arguments of cargo that select the README's first build.
+pub(super) const FIRST_BUILD: [&str; 3] = ["--profile", "quick", "--no-default-features"];
+
+/// A line for each part.
+pub(crate) fn list() -> String {
+    let lines: Vec<String> =
+        PARTS.iter().map(|part| format!("  {:<10}  {}", part.name, part.about)).collect();
+    lines.join("\n")
+}
+
+pub(super) fn all() -> Result<Tally> {
+    run(PARTS.iter())
+}
+
+pub(super) fn named(names: &[String]) -> Result<Tally> {
+    let find = |name: &String| {
+        let part = PARTS.iter().find(|part| part.name == name);
+        part.with_context(|| format!("there is no part '{name}'; the parts are:\n\n{}", list()))
+    };
+    let parts: Vec<&Part> = names.iter().map(find).collect::<Result<_>>()?;
+    run(parts.into_iter())
+}
+
+/// Runs all `parts`, also after one has failed: the next chance to hear of the others is an hour away.
+fn run<'a>(parts: impl Iterator<Item = &'a Part>) -> Result<Tally> {
+    let mut tally = Tally::default();
+    for part in parts {
+        match step(part.name, part.run) {
+            Ok(counted) => tally.add(counted),
+            Err(error) => {
+                shell::say(&format!("    error: {error:#}"));
+                tally.add(Tally::of_failed());
+            }
+        }
+    }
+    Ok(tally)
+}
+
+fn first_run() -> Result<Tally> {
+    // The demo fails unless its audit is clean.
+    shell::run(
+        shell::cargo(&["run", "--locked"]).args(FIRST_BUILD).args(["--", "demo", "--chaos"]),
+    )?;
+    let mut refusals = shell::cargo(&["test", "--locked", "--test", "binary"]);
+    refusals.args(FIRST_BUILD).arg("left_out::");
+    let mut tally = tally::run(&mut refusals)?;
+    tally.add(Tally::of_passed());
+    Ok(tally)
+}
+
+fn features() -> Result<Tally> {
+    // The first checks the crates above the connectors too. Of the others, only `postgres` changes those.
+    let check = |package: &str, features: &str| {
+        let arguments =
+            ["check", "--package", package, "--no-default-features", "--features", features];
+        checked::without_warnings(&mut checked::linted("quick", &arguments))
+    };
+    check("outrigger", "")?;
+    for feature in ["redis", "postgres", "cassandra", "kafka", "nats", "vault", "kubernetes"] {
+        check("outrigger-connectors", feature)?;
+    }
+    Ok(Tally::of_passed())
+}
+
+fn links() -> Result<Tally> {
+    let mut doc = shell::cargo(&["doc", "--locked", "--profile", "checked", "--lib", "--no-deps"]);
+    // Private items are documented too, so links to them lead somewhere.
+    doc.args(checked::TESTED).args(["--document-private-items", "--keep-going"]);
+    shell::run(doc.env("RUSTDOCFLAGS", "-Dwarnings -Arustdoc::private_intra_doc_links"))?;
+    Ok(Tally::of_passed())
+}
+
+fn alert_rules() -> Result<Tally> {
+    let program = tools::promtool()?;
+    let promtool = |arguments| shell::run(&mut shell::command(&program, arguments));
+    promtool(&["check", "rules", "deploy/prometheus/rules.yaml"])?;
+    promtool(&["test", "rules", "tests/prometheus/burn.json", "tests/prometheus/restart.yaml"])?;
+    Ok(Tally::of_passed())
+}
+
+fn figures() -> Result<Tally> {
+    bench::check()?;
+    checked::without_warnings(&mut checked::cargo(&["check", "--package", "policy-benches"]))?;
+    Ok(Tally::of_passed())
+}
+
+/// Builds the release binary, and the end-to-end tests with their tools.
+fn release_and_tests() -> Result<(PathBuf, Vec<TestProgram>)> {
+    tools::install()?;
+    shell::run(&mut shell::cargo(&["build", "--release", "--locked"]))?;
+    Ok((shell::release_binary()?, checked::test_programs()?))
+}
+
+fn release() -> Result<Tally> {
+    let (binary, programs) = release_and_tests()?;
+    rust_client()?;
+    end_to_end(&programs, &binary)
+}
+
+fn failover() -> Result<Tally> {
+    let (binary, programs) = release_and_tests()?;
+    let program = programs.iter().find(|program| program.name == "connectors");
+    let mut command = with_binary(program.context("no test program `connectors`")?, &binary)?;
+    command.args(["--ignored", "--test-threads=1", "operations::", "kafka::", "cassandra::"]);
+    tally::run(&mut command)
+}
+
+fn recovery() -> Result<Tally> {
+    // Optimised as for a release, because the store recovers half a million times.
+    let arguments = [
+        "test",
+        "--package",
+        "outrigger-engine-local",
+        "--features",
+        "planted",
+        "--test",
+        "recovery",
+    ];
+    let programs = checked::compile(checked::linted("release", &arguments))?;
+    tally::run(&mut programs.first().context("no test program `recovery`")?.command())
+}
+
+fn seeds() -> Result<Tally> {
+    sim::run(&[])?;
+    Ok(Tally::of_passed())
+}

@@ -1,0 +1,190 @@
+//! Runs a test program and counts its results.
+//!
+//! A test that this machine or user cannot run prints [`SKIP_MARK`] and the reason. It counts as skipped, and is listed at the end.
+
+use crate::shell;
+use anyhow::{Context, Result, bail};
+use std::{collections::BTreeMap, process::Command};
+
+/// The same words as in `tests/harness/skip.rs`.
+const SKIP_MARK: &str = "cannot run here: ";
+
+/// The results of some tests.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tally {
+    passed: usize,
+    failed: usize,
+    /// For each reason, the tests and steps that did not run.
+    skipped: BTreeMap<String, Vec<String>>,
+}
+
+impl Tally {
+    /// The tally of a check that is no test program, and has passed.
+    pub(crate) fn of_passed() -> Self {
+        Self { passed: 1, ..Self::default() }
+    }
+
+    /// The tally of a step that has failed.
+    pub(crate) fn of_failed() -> Self {
+        Self { failed: 1, ..Self::default() }
+    }
+
+    /// The tally of a step that did not run.
+    pub(crate) fn of_skipped(step: &str, reason: &str) -> Self {
+        let mut tally = Self::default();
+        tally.skip(step, reason);
+        tally
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        for (reason, names) in other.skipped {
+            self.skipped.entry(reason).or_default().extend(names);
+        }
+    }
+
+    /// Prints what was skipped and the sum. Fails if a test has.
+    pub(crate) fn conclude(self) -> Result<()> {
+        for (reason, names) in &self.skipped {
+            shell::say(&format!("\nskipped, because {reason}:\n    {}", names.join("\n    ")));
+        }
+        let skipped: usize = self.skipped.values().map(Vec::len).sum();
+        shell::say(&format!("\n{} passed, {} failed, {skipped} skipped", self.passed, self.failed));
+        if self.failed > 0 {
+            bail!("{} tests failed", self.failed);
+        }
+        Ok(())
+    }
+
+    fn skip(&mut self, name: &str, reason: &str) {
+        self.skipped.entry(reason.to_owned()).or_default().push(name.to_owned());
+    }
+}
+
+/// Runs a test command. Others may run beside it, so its output is shown in one piece when it has ended. Skips are seen only
+/// with the option `--show-output`. A failing test is counted; a command that fails in another way (it did not compile, it crashed) is an error.
+pub(crate) fn run(command: &mut Command) -> Result<Tally> {
+    let line = shell::shown(command);
+    shell::say(&format!("    $ {line}"));
+    let output = command.output().with_context(|| format!("cannot run {line}"))?;
+    let report = Report::read(&String::from_utf8_lossy(&output.stdout), !shell::is_root());
+    let errors = String::from_utf8_lossy(&output.stderr);
+    shell::say(&format!("    ended: {line}\n{errors}{}", report.shown.trim()));
+    if !output.status.success() && !report.has_failures {
+        bail!("`{line}` failed with {} before its tests ran to their end", output.status);
+    }
+    Ok(report.tally)
+}
+
+/// What the standard test harness has printed.
+#[derive(Default)]
+struct Report {
+    tally: Tally,
+    /// Whether the harness has counted a failure, even one that is excused.
+    has_failures: bool,
+    /// The text without the output of tests that passed.
+    shown: String,
+}
+
+/// The part of the harness's output that a line belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Section {
+    Progress,
+    Successes,
+    Failures,
+}
+
+impl Report {
+    /// Reads `text`. A failure with the mark counts as a skip only if `excuses_failures`: root installs every tool, so for
+    /// root a missing one is a fault.
+    fn read(text: &str, excuses_failures: bool) -> Self {
+        let mut report = Self::default();
+        let mut section = Section::Progress;
+        // The test whose output is being read, until it has been found to be skipped.
+        let mut test = None;
+        let mut skipped_successes = 0;
+        let mut skipped_failures = 0;
+        for line in text.lines() {
+            if line == "successes:" {
+                section = Section::Successes;
+            } else if line == "failures:" {
+                section = Section::Failures;
+            } else if let Some(result) = line.strip_prefix("test result: ") {
+                section = Section::Progress;
+                let failed = count(result, "failed");
+                report.has_failures |= failed > 0;
+                report.tally.passed += count(result, "passed");
+                report.tally.failed += failed;
+            } else if let Some(name) = test_name(line) {
+                test = Some(name);
+            } else if let Some((_, reason)) = line.split_once(SKIP_MARK)
+                && (section == Section::Successes || excuses_failures)
+                && let Some(name) = test.take()
+            {
+                report.tally.skip(name, reason);
+                match section {
+                    Section::Failures => skipped_failures += 1,
+                    Section::Progress | Section::Successes => skipped_successes += 1,
+                }
+            }
+            if section != Section::Successes {
+                report.shown.push_str(line);
+                report.shown.push('\n');
+            }
+        }
+        report.tally.passed = report.tally.passed.saturating_sub(skipped_successes);
+        report.tally.failed = report.tally.failed.saturating_sub(skipped_failures);
+        report
+    }
+}
+
+/// The name in a line such as `---- locks::fair stdout ----`.
+fn test_name(line: &str) -> Option<&str> {
+    line.strip_prefix("---- ")?.strip_suffix(" stdout ----")
+}
+
+/// The number before `word` in a result such as `ok. 3 passed; 0 failed`.
+fn count(result: &str, word: &str) -> usize {
+    let words: Vec<&str> = result.split([' ', ';']).collect();
+    let pair = words.windows(2).find(|pair| pair[1] == word);
+    pair.and_then(|pair| pair[0].parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Report, SKIP_MARK};
+
+    fn output() -> String {
+        format!(
+            "running 5 tests\n...FF\nsuccesses:\n\n\
+             ---- chatty stdout ----\nsome figures\n\n\
+             ---- network stdout ----\n{SKIP_MARK}it needs root\n{SKIP_MARK}it needs root\n\n\
+             successes:\n    chatty\n    network\n    quiet\n\nfailures:\n\n\
+             ---- redis stdout ----\nError: {SKIP_MARK}Redis is not installed\n\n\
+             ---- broken stdout ----\nassertion failed\n\nfailures:\n    redis\n    broken\n\n\
+             test result: FAILED. 3 passed; 2 failed; 1 ignored; finished in 0.1s\n"
+        )
+    }
+
+    #[test]
+    fn a_test_that_cannot_run_counts_as_skipped() {
+        let Report { tally, shown, .. } = Report::read(&output(), true);
+        assert_eq!((tally.passed, tally.failed), (2, 1));
+        assert_eq!(tally.skipped["it needs root"], ["network"]);
+        assert_eq!(tally.skipped["Redis is not installed"], ["redis"]);
+        assert!(shown.contains("assertion failed") && !shown.contains("some figures"), "{shown}");
+    }
+
+    #[test]
+    fn for_root_a_missing_tool_is_a_failure() {
+        let tally = Report::read(&output(), false).tally;
+        assert_eq!((tally.passed, tally.failed, tally.skipped.len()), (2, 2, 1));
+    }
+
+    #[test]
+    fn the_results_of_several_programs_add_up() {
+        let text = "test result: ok. 12 passed; 0 failed\n12 passed elsewhere\ntest result: ok. 3 passed; 0 failed\n";
+        assert_eq!(Report::read(text, false).tally.passed, 15);
+    }
+}
