@@ -96,7 +96,10 @@ pub(crate) fn compile(mut command: Command) -> Result<Vec<TestProgram>> {
 
 /// Cargo with `arguments`, for the build that all tests share.
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
-    linted(PROFILE, arguments)
+    let mut command = linted(PROFILE, arguments);
+    // librdkafka optimises whatever the profile says.
+    command.env("CFLAGS", "-g0 -O0");
+    command
 }
 
 /// Cargo with `arguments` and `profile`, linting what it compiles.

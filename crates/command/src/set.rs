@@ -30,8 +30,6 @@ pub struct CommandSet {
 impl CommandSet {
     /// The commands of the enum `C`.
     #[must_use]
-    // Inlined, this would move the code of every block's commands into the one crate that lists the blocks.
-    #[inline(never)]
     pub fn of<C: Commands>() -> Self {
         Self {
             add_to: C::augment_subcommands,

@@ -3,8 +3,13 @@
 //! Budgets travel between machines as *remaining durations*, never as instants, because wall clocks differ; inside one
 //! process they are instants, because a duration goes stale the moment it is read.
 
-use crate::{Mono, World};
-use std::{future::Future, pin::pin, task::Poll, time::Duration};
+use crate::{BoxFuture, Mono, World};
+use std::{
+    future::Future,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
 /// The instant after which a result is of no use to the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,20 +53,43 @@ pub struct Elapsed;
 ///
 /// # Errors
 /// [`Elapsed`] when the deadline passed first.
-pub async fn within<F: Future>(
+pub fn within<F: Future>(
     world: &dyn World,
     deadline: Deadline,
     work: F,
-) -> Result<F::Output, Elapsed> {
-    let mut work = pin!(work);
-    let mut timer = None;
-    std::future::poll_fn(move |cx| {
-        if let Poll::Ready(output) = work.as_mut().poll(cx) {
-            return Poll::Ready(Ok(output));
-        }
-        // The timer is created only if the work is not ready at once, so most reads never pay for a timer.
-        let timer = timer.get_or_insert_with(|| world.sleep(deadline.remaining(world.mono())));
-        timer.as_mut().poll(cx).map(|()| Err(Elapsed))
-    })
-    .await
+) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    Within { world, deadline, work: Some(work), timer: None }
+}
+
+pin_project_lite::pin_project! {
+    /// The future of [`within`]. An `async fn` would hold `work` twice, which doubles the size of every future that awaits it.
+    struct Within<'a, F> {
+        world: &'a dyn World,
+        deadline: Deadline,
+        // `None` once it has ended, or has been given up.
+        #[pin]
+        work: Option<F>,
+        // Created only if the work is not ready at once, so most reads never pay for a timer.
+        timer: Option<BoxFuture<'static, ()>>,
+    }
+}
+
+impl<F: Future> Future for Within<'_, F> {
+    type Output = Result<F::Output, Elapsed>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut this = self.project();
+        let work = this.work.as_mut().as_pin_mut().expect("a future is not polled after its end");
+        let outcome = match work.poll(cx) {
+            Poll::Ready(output) => Ok(output),
+            Poll::Pending => {
+                let sleep = || this.world.sleep(this.deadline.remaining(this.world.mono()));
+                ready!(this.timer.get_or_insert_with(sleep).as_mut().poll(cx));
+                Err(Elapsed)
+            }
+        };
+        *this.timer = None;
+        this.work.set(None);
+        Poll::Ready(outcome)
+    }
 }

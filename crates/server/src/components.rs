@@ -12,7 +12,12 @@ use crate::{
 use outrigger_resources::{
     Subscription, WorkflowAccessPolicy, saga::WorkflowResource, type_catalog::HostPort,
 };
-use std::{any::Any, collections::BTreeMap, fmt::Debug, sync::Arc};
+use std::{
+    any::{Any, TypeId},
+    collections::BTreeMap,
+    fmt::Debug,
+    sync::Arc,
+};
 
 /// A kind of component, such as a state store. Each block defines its own.
 pub trait Component: Any + Debug + Send + Sync {
@@ -71,13 +76,23 @@ impl<T: Component> Kind for Named<T> {
     }
 }
 
-/// The components of all kinds.
+/// The components of all kinds. Each kind has its type beside it, so that a request finds its own without a call into every other.
 #[derive(Debug, Default)]
-pub struct Kinds(Vec<Box<dyn Kind>>);
+pub struct Kinds(Vec<(TypeId, Box<dyn Kind>)>);
+
+impl Kinds {
+    fn position<T: Component>(&self) -> Option<usize> {
+        self.0.iter().position(|(id, _)| *id == TypeId::of::<T>())
+    }
+
+    fn iter_mut(&mut self) -> impl Iterator<Item = &mut Box<dyn Kind>> {
+        self.0.iter_mut().map(|(_, kind)| kind)
+    }
+}
 
 impl Clone for Kinds {
     fn clone(&self) -> Self {
-        Self(self.0.iter().map(|kind| kind.boxed()).collect())
+        Self(self.0.iter().map(|(id, kind)| (*id, kind.boxed())).collect())
     }
 }
 
@@ -114,29 +129,32 @@ impl Components {
     /// The components of the kind `T`.
     #[must_use]
     pub fn of<T: Component>(&self) -> &Named<T> {
-        let found = self.kinds.0.iter().find_map(|kind| (&**kind as &dyn Any).downcast_ref());
-        found.unwrap_or(const { &BTreeMap::new() })
+        let found = self.kinds.position::<T>().map(|at| &*self.kinds.0[at].1 as &dyn Any);
+        found.and_then(<dyn Any>::downcast_ref).unwrap_or(const { &BTreeMap::new() })
     }
 
     /// Adds a component, or replaces the one of that kind and name.
     pub fn insert<T: Component>(&mut self, name: String, component: Arc<T>) {
-        let mut kinds = self.kinds.0.iter_mut();
-        match kinds.find_map(|kind| (&mut **kind as &mut dyn Any).downcast_mut::<Named<T>>()) {
+        let found = self.kinds.position::<T>().map(|at| &mut *self.kinds.0[at].1 as &mut dyn Any);
+        match found.and_then(<dyn Any>::downcast_mut::<Named<T>>) {
             Some(named) => drop(named.insert(name, component)),
-            None => self.kinds.0.push(Box::new(BTreeMap::from([(name, component)]))),
+            None => self
+                .kinds
+                .0
+                .push((TypeId::of::<T>(), Box::new(BTreeMap::from([(name, component)])))),
         }
     }
 
     /// Removes the components called `name`.
     pub fn remove(&mut self, name: &str) {
-        self.kinds.0.iter_mut().for_each(|kind| kind.remove(name));
+        self.kinds.iter_mut().for_each(|kind| kind.remove(name));
     }
 
     /// Carries over the policy state and the connections of the `old` components that these replace.
     #[must_use]
     pub fn with_state_of(mut self, old: &Self) -> Self {
         self.calls = std::mem::take(&mut self.calls).with_state_of(&old.calls);
-        self.kinds.0.iter_mut().for_each(|kind| kind.keep(old, &mut self.probes));
+        self.kinds.iter_mut().for_each(|kind| kind.keep(old, &mut self.probes));
         self
     }
 
@@ -155,7 +173,7 @@ impl Components {
 
     /// The outbound policies of all components, with their names.
     pub(crate) fn outbound_policies(&self) -> impl Iterator<Item = (&str, &ComponentPolicy)> {
-        self.kinds.0.iter().flat_map(|kind| kind.outbound())
+        self.kinds.0.iter().flat_map(|(_, kind)| kind.outbound())
     }
 }
 

@@ -1,6 +1,9 @@
 //! A map with one value of each type, to which values are added through a shared reference.
 
-use std::{any::Any, sync::OnceLock};
+use std::{
+    any::{Any, TypeId},
+    sync::OnceLock,
+};
 
 /// A linked list that only grows, so that a reference to a value lasts as long as the map. It is meant for a dozen types.
 #[derive(Debug, Default)]
@@ -8,6 +11,8 @@ pub(crate) struct TypeMap(OnceLock<Box<Link>>);
 
 #[derive(Debug)]
 struct Link {
+    /// The type of the value. Asking `cell` for it is a call into code that is seldom in the processor's cache.
+    id: TypeId,
     cell: Box<dyn Any + Send + Sync>,
     rest: TypeMap,
 }
@@ -15,11 +20,15 @@ struct Link {
 impl TypeMap {
     /// The cell for the value of type `T`.
     pub(crate) fn cell<T: Send + Sync + 'static>(&self) -> &OnceLock<T> {
-        let new = || Box::new(Link { cell: Box::new(OnceLock::<T>::new()), rest: Self::default() });
+        let id = TypeId::of::<T>();
+        let new =
+            || Box::new(Link { id, cell: Box::new(OnceLock::<T>::new()), rest: Self::default() });
         let mut rest = self;
         loop {
             let link = rest.0.get_or_init(new);
-            if let Some(cell) = link.cell.downcast_ref() {
+            if link.id == id
+                && let Some(cell) = link.cell.downcast_ref()
+            {
                 return cell;
             }
             rest = &link.rest;

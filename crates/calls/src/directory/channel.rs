@@ -532,73 +532,71 @@ impl AppChannel {
         Ok(response)
     }
 
-    pub(crate) fn exchange<'a>(
-        &'a self,
-        request: &'a mut Outgoing,
+    pub(crate) async fn exchange(
+        &self,
+        request: &mut Outgoing,
         timeouts: Timeouts,
-    ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
-        Box::pin(async move {
-            self.add_headers(request);
-            let direct = self.peer.as_ref().and_then(PeerApp::route);
-            let pool = match &self.remote {
-                None => direct.map_or_else(|| self.pool(), DirectRoute::pool),
-                Some(remote) => {
-                    let caller = request.info.as_deref().and_then(|info| info.caller.as_ref());
-                    remote.pool(caller, &self.connections, &self.world)?
-                }
-            };
-            let permit = self.admission.enter(&*self.world, timeouts, pool.name()).await?;
-            if let Some(crate::invoke::Admitted(admitted)) = request.head.extensions.get() {
-                admitted.get_or_init(|| ());
+    ) -> Result<Response<Body>, CallError> {
+        self.add_headers(request);
+        let direct = self.peer.as_ref().and_then(PeerApp::route);
+        let pool = match &self.remote {
+            None => direct.map_or_else(|| self.pool(), DirectRoute::pool),
+            Some(remote) => {
+                let caller = request.info.as_deref().and_then(|info| info.caller.as_ref());
+                remote.pool(caller, &self.connections, &self.world)?
             }
-            let Some(peer) = &self.peer else {
-                let result = if request.head.method == http::Method::GET
-                    && request.head.headers.contains_key(marks::UPGRADE)
-                {
-                    Box::pin(pool.upgrade(request, timeouts, permit)).await
-                } else {
-                    pool.exchange(request, timeouts, Some(permit)).await
-                };
-                match &result {
-                    Err(CallError::Connect { .. }) => self.note_closed(),
-                    Ok(_) if self.closed.load().is_some() => self.closed.store(None),
-                    _ => {}
-                }
-                return result;
-            };
-            // The peer may consume the request and report that the app received nothing; keep a copy for failover.
-            let spare = Spare::of(request, &peer.retry_memory);
-            // An instance that refuses a call for its requirements may still take all others.
-            let is_plain = !request.head.headers.contains_key(REQUIREMENTS);
-            peer.address(request, timeouts, &*self.world);
-            let refused = match pool.exchange(request, timeouts, Some(permit)).await {
-                Ok(response) => match peers::read(response, &*self.world) {
-                    Ok(response) => return Ok(response),
-                    Err(refused) => {
-                        if is_plain {
-                            peer.record_refusal(&refused, self.world.mono());
-                        }
-                        refused
-                    }
-                },
-                Err(mut error) => {
-                    // A remote host that does not respond may recover soon, and discovery tracks its endpoints.
-                    if let Some(direct) = direct {
-                        direct.failed(&error);
-                    } else if self.remote.is_none() && peer.is_gone(&error) {
-                        self.set_healthy(false);
-                        error = CallError::Away { app: peer.app_id().to_owned() };
-                    }
-                    error
-                }
-            };
-            if refused.nothing_sent() {
-                *request = spare.restore();
+        };
+        let permit = self.admission.enter(&*self.world, timeouts, pool.name()).await?;
+        if let Some(crate::invoke::Admitted(admitted)) = request.head.extensions.get() {
+            admitted.get_or_init(|| ());
+        }
+        let Some(peer) = &self.peer else {
+            let result = if request.head.method == http::Method::GET
+                && request.head.headers.contains_key(marks::UPGRADE)
+            {
+                pool.upgrade(request, timeouts, permit).await
             } else {
-                peers::strip(request.headers_mut());
+                pool.exchange(request, timeouts, Some(permit)).await
+            };
+            match &result {
+                Err(CallError::Connect { .. }) => self.note_closed(),
+                Ok(_) if self.closed.load().is_some() => self.closed.store(None),
+                _ => {}
             }
-            Err(refused)
-        })
+            return result;
+        };
+        // The peer may consume the request and report that the app received nothing; keep a copy for failover.
+        let spare = Spare::of(request, &peer.retry_memory);
+        // An instance that refuses a call for its requirements may still take all others.
+        let is_plain = !request.head.headers.contains_key(REQUIREMENTS);
+        peer.address(request, timeouts, &*self.world);
+        let refused = match pool.exchange(request, timeouts, Some(permit)).await {
+            Ok(response) => match peers::read(response, &*self.world) {
+                Ok(response) => return Ok(response),
+                Err(refused) => {
+                    if is_plain {
+                        peer.record_refusal(&refused, self.world.mono());
+                    }
+                    refused
+                }
+            },
+            Err(mut error) => {
+                // A remote host that does not respond may recover soon, and discovery tracks its endpoints.
+                if let Some(direct) = direct {
+                    direct.failed(&error);
+                } else if self.remote.is_none() && peer.is_gone(&error) {
+                    self.set_healthy(false);
+                    error = CallError::Away { app: peer.app_id().to_owned() };
+                }
+                error
+            }
+        };
+        if refused.nothing_sent() {
+            *request = spare.restore();
+        } else {
+            peers::strip(request.headers_mut());
+        }
+        Err(refused)
     }
 
     /// Asks the remote runtime, as `caller`, for the app's protocol, and uses that protocol from now on. The runtime

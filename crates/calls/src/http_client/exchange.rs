@@ -26,6 +26,7 @@ use http::{
     header::{CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TRANSFER_ENCODING},
     uri::{Authority, PathAndQuery, Scheme},
 };
+use outrigger_kernel::BoxFuture;
 use std::{error::Error, io, sync::Arc, time::Duration};
 
 /// A later close has not crossed the request on its way. A server that closes without having read the request resets the connection.
@@ -42,38 +43,42 @@ enum Next {
 
 impl Pool {
     /// Sends a request and waits for the response headers. A request that was not sent stays in `outgoing`.
-    pub(crate) async fn exchange(
-        self: &Arc<Self>,
-        outgoing: &mut Outgoing,
+    pub(crate) fn exchange<'a>(
+        self: &'a Arc<Self>,
+        outgoing: &'a mut Outgoing,
         timeouts: Timeouts,
         permit: Option<Permit>,
-    ) -> Result<Response<Body>, CallError> {
-        outgoing.write_grpc_timeout(&**self.world());
-        let mut permit = permit;
-        let mut fresh = false;
-        let due = timeouts.due();
-        // An unknown outcome would use up its key, or be final.
-        let is_critical = outgoing.head.headers.contains_key(&IDEMPOTENCY_KEY)
-            || outgoing.head.extensions.get::<crate::SentOnce>().is_some();
-        loop {
-            if due.is_some_and(|due| due.expired(self.world().mono())) {
-                return Err(self.timeout_error(Phase::Turn));
-            }
-            let connection = self.connection((fresh, is_critical), timeouts).await?;
-            let result = match connection {
-                Connection::Http1(connection, reused) => {
-                    self.exchange_http1(connection, reused, outgoing, timeouts, &mut permit).await
+    ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
+        Box::pin(async move {
+            outgoing.write_grpc_timeout(&**self.world());
+            let mut permit = permit;
+            let mut fresh = false;
+            let due = timeouts.due();
+            // An unknown outcome would use up its key, or be final.
+            let is_critical = outgoing.head.headers.contains_key(&IDEMPOTENCY_KEY)
+                || outgoing.head.extensions.get::<crate::SentOnce>().is_some();
+            loop {
+                if due.is_some_and(|due| due.expired(self.world().mono())) {
+                    return Err(self.timeout_error(Phase::Turn));
                 }
-                Connection::Http2(connection) => {
-                    self.exchange_http2(&connection, fresh, outgoing, timeouts, &mut permit).await
+                let connection = self.connection((fresh, is_critical), timeouts).await?;
+                let result = match connection {
+                    Connection::Http1(connection, reused) => {
+                        self.exchange_http1(connection, reused, outgoing, timeouts, &mut permit)
+                            .await
+                    }
+                    Connection::Http2(connection) => {
+                        self.exchange_http2(&connection, fresh, outgoing, timeouts, &mut permit)
+                            .await
+                    }
+                };
+                match result {
+                    Ok(response) => return Ok(response),
+                    Err(Next::Fail(error)) => return Err(error),
+                    Err(Next::Retry) => fresh = true,
                 }
-            };
-            match result {
-                Ok(response) => return Ok(response),
-                Err(Next::Fail(error)) => return Err(error),
-                Err(Next::Retry) => fresh = true,
             }
-        }
+        })
     }
 
     async fn exchange_http1(

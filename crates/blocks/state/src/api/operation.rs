@@ -474,14 +474,14 @@ impl StateStore<'_> {
     }
 
     /// Applies the changes atomically, and only if all `fences` hold.
-    pub(super) async fn apply(
+    pub(super) fn apply(
         &self,
         kind: WriteKind,
         changes: Vec<Change>,
         fences: Vec<Fence>,
         deadline: Deadline,
-    ) -> Result<(), Fault> {
-        self.apply_with(kind, changes, fences, Vec::new(), deadline).await
+    ) -> impl Future<Output = Result<(), Fault>> {
+        self.apply_with(kind, changes, fences, Vec::new(), deadline)
     }
 
     /// Like `apply`, and writes `also` in the same commit.
