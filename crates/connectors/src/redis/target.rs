@@ -234,7 +234,7 @@ fn addresses(settings: &Settings<'_>) -> Result<Vec<Address>, Issue> {
     let port = settings.integer("redisPort", 1..=65_535)?.map(|port| port.to_string());
     let setting = |name: &str| match name {
         "redisHost" => Some(host.to_owned()),
-        "port" => port.clone(),
+        "redisPort" => port.clone(),
         _ => None,
     };
     let found = type_catalog::addresses_in("state.redis", &setting);

@@ -2,7 +2,7 @@
 
 use super::find;
 use crate::{component::Component, value::ValueSource};
-use std::{fmt, net::IpAddr};
+use std::{cell::Cell, fmt, net::IpAddr};
 
 /// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,23 +36,70 @@ impl fmt::Display for HostPort {
     }
 }
 
+/// Settings that replace the host or the port of a PostgreSQL connection string, as the same parameters of its URL do. Of two
+/// for the host, the first counts.
+const HOST_OVERRIDES: [&str; 2] = ["hostaddr", "host"];
+const PORT: &str = "port";
+/// Redis's name for [`PORT`].
+const REDIS_PORT: &str = "redisPort";
+
 /// The servers a component points at, as far as its file gives them in the clear. Empty for types that have none, and
-/// when the address is a secret or an environment variable: then it is unknown until that is resolved.
+/// when a part of the address is a secret or an environment variable: then it is unknown until that is resolved.
 #[must_use]
 pub fn addresses(component: &Component) -> Vec<HostPort> {
-    addresses_in(&component.type_name, &|name| match &component.entry(name)?.value {
+    let is_unknown = Cell::new(false);
+    let found = addresses_in(&component.type_name, &|name| match &component.entry(name)?.value {
         ValueSource::Literal(text) => Some(text.clone()),
-        ValueSource::Secret { .. } | ValueSource::Env(_) => None,
-    })
+        ValueSource::Secret { .. } | ValueSource::Env(_) => {
+            is_unknown.set(true);
+            None
+        }
+    });
+    if is_unknown.get() { Vec::new() } else { found }
 }
 
 /// As [`addresses`], from settings that are resolved already; `setting` finds one by name, whatever its case.
 #[must_use]
 pub fn addresses_in(type_name: &str, setting: &dyn Fn(&str) -> Option<String>) -> Vec<HostPort> {
     let Some(known) = find(type_name) else { return Vec::new() };
-    let port = setting("port").and_then(|port| port.trim().parse().ok()).unwrap_or(known.port);
-    let texts = known.address_settings.iter().filter_map(|name| setting(name));
-    texts.map(|text| read(&text, port)).find(|found| !found.is_empty()).unwrap_or_default()
+    let is_redis = known.address_settings.contains(&"redisHost");
+    let port = setting(if is_redis { REDIS_PORT } else { PORT });
+    let port = port.and_then(|port| port.trim().parse().ok()).unwrap_or(known.port);
+    let texts = || known.address_settings.iter().filter_map(|name| setting(name));
+    let found = texts().map(|text| read(&text, port)).find(|found| !found.is_empty());
+    let found = found.unwrap_or_default();
+    if !known.name.contains(".postgres") {
+        return found;
+    }
+    let url = texts().next().unwrap_or_default();
+    let given = |name: &str| {
+        let own = setting(name).filter(|value| !value.trim().is_empty());
+        own.or_else(|| url_parameter(&url, name))
+    };
+    overridden(found, HOST_OVERRIDES.into_iter().find_map(given), given(PORT), known.port)
+}
+
+/// The value of the parameter `name` in the query of `url`.
+fn url_parameter(url: &str, name: &str) -> Option<String> {
+    let (_, query) = url.split_once("://")?.1.split_once('?')?;
+    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    pairs.rfind(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
+}
+
+/// `found` with other hosts, other ports, or both. Each is a list separated by commas.
+fn overridden(
+    found: Vec<HostPort>,
+    hosts: Option<String>,
+    ports: Option<String>,
+    default_port: u16,
+) -> Vec<HostPort> {
+    if hosts.is_none() && ports.is_none() {
+        return found;
+    }
+    let list = |part: fn(&HostPort) -> String| found.iter().map(part).collect::<Vec<_>>().join(",");
+    let hosts = hosts.unwrap_or_else(|| list(|at| at.host.clone()));
+    let ports = ports.unwrap_or_else(|| list(|at| at.port.to_string()));
+    hosts_with_ports(&hosts, &ports, default_port)
 }
 
 /// All hosts in a text that is a host, a list of hosts, a URL, a list of URLs, or a connection string.
@@ -97,7 +144,11 @@ fn key_values(text: &str, default_port: u16) -> Vec<HostPort> {
     {
         return parse_host_port(host.trim(), port).into_iter().collect();
     }
-    // A single port is that of all hosts.
+    hosts_with_ports(hosts, ports, default_port)
+}
+
+/// Pairs two lists that are separated by commas. A single port is that of all hosts.
+fn hosts_with_ports(hosts: &str, ports: &str, default_port: u16) -> Vec<HostPort> {
     let ports = ports.split(',').map(|port| port.trim().parse().unwrap_or(default_port)).cycle();
     hosts
         .split(',')
@@ -165,6 +216,32 @@ mod tests {
             let found = read(text, 1);
             let shown: Vec<String> = found.iter().map(HostPort::to_string).collect();
             assert_eq!(shown.join(" "), expected, "{text}");
+        }
+    }
+
+    /// `run` uses the embedded store if nothing listens at these addresses, so they must be the ones that the connector uses.
+    #[test]
+    fn settings_and_parameters_that_move_an_address_count() {
+        let url = "connectionString=postgres://u@localhost:5/db";
+        for (type_name, settings, expected) in [
+            ("state.redis", "redisHost=localhost redisPort=7", "localhost:7"),
+            ("pubsub.redis", "redisHost=localhost:6 redisPort=7", "localhost:6"),
+            ("state.redis", "redisHost=localhost port=7", "localhost:6379"),
+            ("state.postgresql", &format!("{url}?sslmode=disable&port=7"), "localhost:7"),
+            ("state.postgresql", &format!("{url}?host=db.example"), "db.example:5"),
+            ("state.postgresql", &format!("{url}?port=6 port=7"), "localhost:7"),
+            ("bindings.postgres", &format!("{url} host=db.example"), "db.example:5"),
+            ("state.postgresql", &format!("{url} host=a hostaddr=10.0.0.1"), "10.0.0.1:5"),
+            ("state.postgresql", &format!("{url} host=/run/postgresql"), ""),
+            ("state.postgresql", "host=localhost", "localhost:5432"),
+        ] {
+            let pairs = settings.split(' ').filter_map(|pair| pair.split_once('='));
+            let setting = |name: &str| {
+                pairs.clone().find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
+            };
+            let found = addresses_in(type_name, &setting);
+            let shown: Vec<String> = found.iter().map(HostPort::to_string).collect();
+            assert_eq!(shown.join(" "), expected, "{settings}");
         }
     }
 
