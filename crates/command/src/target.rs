@@ -16,6 +16,9 @@ use std::{
     time::Duration,
 };
 
+/// The HTTP port of a runtime that was given none.
+const DEFAULT_PORT: u16 = 3500;
+
 // The output format, and the runtime to talk to.
 #[expect(missing_docs, reason = "clap would show a doc comment as the help of the command")]
 #[derive(Clone, Debug, clap::Args)]
@@ -114,7 +117,7 @@ impl PortArgs {
             (None, Some(id), _) => self.instance(id, context)?.address(),
             (None, None, Some(port)) => Address::Port(port),
             (None, None, None) => {
-                first_app(context).map_or(Address::Port(3500), |app| app.address())
+                first_app(context).map_or(Address::Port(DEFAULT_PORT), |app| app.address())
             }
         };
         Ok(client_at(address, self.timeout, context))
@@ -138,7 +141,7 @@ impl PortArgs {
     }
 }
 
-/// The first running app, of the namespace in `NAMESPACE` if that has one. If the choice is not clear, standard error says once which
+/// The running app at the default port, or else the oldest; of the namespace in `NAMESPACE` if that has one. If the choice is not clear, standard error says once which
 /// one was chosen.
 fn first_app(context: &Context) -> Option<RunningApp> {
     static TOLD: Once = Once::new();
@@ -148,7 +151,9 @@ fn first_app(context: &Context) -> Option<RunningApp> {
     if apps.iter().any(is_meant) {
         apps.retain(is_meant);
     }
-    let (first, name) = (apps.first()?, full_name(apps.first()?));
+    // A runtime with ports of its own, such as the demo's, is less likely to be meant, even if it is older.
+    let first = apps.iter().find(|app| app.http_port == DEFAULT_PORT).or(apps.first())?;
+    let name = full_name(first);
     let why = if apps.iter().any(|app| full_name(app) != name) {
         Some("several apps run")
     } else {
