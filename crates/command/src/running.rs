@@ -41,7 +41,7 @@ pub struct Running {
 impl Running {
     /// Whether its process still runs, and not another one of the same id.
     pub fn is_alive(&self) -> bool {
-        platform::started(self.pid) == Some(self.started)
+        platform::is_running(self.pid, self.started)
     }
 }
 

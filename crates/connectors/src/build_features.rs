@@ -73,19 +73,25 @@ pub fn missing() -> impl Iterator<Item = &'static str> {
 }
 
 impl Feature {
+    /// Its name in `Cargo.toml`.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
     /// The cause of a refusal, for a build that has left this feature out.
     #[must_use]
     pub fn cause(&self) -> String {
         format!("this build was made without the feature `{}`", self.name)
     }
 
-    /// The commands that build this feature in. The first keeps the features that this build has.
+    /// The commands that build this feature in: with all others, or only with those that this build has.
     #[must_use]
     pub fn remedy(&self) -> String {
         let wanted = FEATURES.iter().filter(|feature| feature.is_built || *feature == self);
         let names: Vec<&str> = wanted.map(|feature| feature.name).collect();
         format!(
-            "build it in with `cargo build --profile quick --no-default-features --features {}`, or build everything with `cargo build --release`",
+            "build every connector with `cargo build --release`, or add only this one: repeat your build command with `--no-default-features --features {}`",
             names.join(",")
         )
     }

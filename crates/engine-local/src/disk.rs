@@ -8,11 +8,9 @@
 //! - [`DiskFile::sync`] is `fdatasync`, and the folder's own sync is an `fsync` of the open folder. On macOS both are
 //!   `F_FULLFSYNC`, which also empties the drive's cache.
 
-use nix::{
-    fcntl::OFlag,
-    sys::statvfs::{Statvfs, fstatvfs},
-};
+use nix::{fcntl::OFlag, sys::statvfs::fstatvfs};
 use outrigger_kernel::disk::{Disk, DiskFile, Room};
+use outrigger_platform::DiskRoom;
 use std::{
     fs::{File, OpenOptions},
     io,
@@ -92,12 +90,8 @@ impl Disk for FolderDisk {
     }
 
     fn room(&self) -> io::Result<Room> {
-        let system: Statvfs = fstatvfs(&self.folder)?;
-        let in_bytes = |blocks: u64| blocks.saturating_mul(system.fragment_size());
-        Ok(Room {
-            free_bytes: in_bytes(system.blocks_available()),
-            total_bytes: in_bytes(system.blocks()),
-        })
+        let DiskRoom { free_bytes, total_bytes } = fstatvfs(&self.folder)?.into();
+        Ok(Room { free_bytes, total_bytes })
     }
 }
 

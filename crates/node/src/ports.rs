@@ -91,6 +91,7 @@ pub fn bind(
 /// Keeps the system from giving `port` to an outgoing connection, which would block it for a minute after its end. Connections
 /// to it are still refused.
 pub(crate) fn hold(address: IpAddr, port: u16) -> std::io::Result<Socket> {
+    platform::ensure_port_is_unshared(at)?;
     bound_socket(SocketAddr::new(address, port), false)
 }
 

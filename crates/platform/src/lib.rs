@@ -9,14 +9,16 @@
 //! | a child ends when its parent is killed | `PR_SET_PDEATHSIG` | a shell that waits for a pipe to close |
 //! | a Unix socket in a deep folder | `/proc/self/fd` | a symbolic link in `/tmp` |
 //! | noticing that a file was removed | inotify | nothing: the caller polls |
+//! | a port that another program has on all addresses | `bind` fails | a connection is tried first |
 //! | giving up on unacknowledged TCP data | `TCP_USER_TIMEOUT` | nothing: keepalive and deadlines remain |
-//! | this process's use of resources | `/proc/self` | processor time and open files only |
+//! | this process's use of resources | `/proc/self` | `getrusage` and `ps` |
 //! | a sync that survives a power cut | `fdatasync`, `fsync` | on macOS, `F_FULLFSYNC` |
 //!
 //! The sync needs no function here: `File::sync_data` and `File::sync_all` make those calls. A plain `fsync` on macOS leaves the
 //! data in the drive's cache, so `clippy.toml` bans it.
 #![forbid(unsafe_code)]
 
+mod disk_room;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
@@ -31,15 +33,19 @@ use linux as system;
 use portable as system;
 use std::fmt;
 
+pub use disk_room::DiskRoom;
 pub use socket_folder::SocketFolder;
 pub use system::{
-    children::{ChildTie, prepare_child},
+    children::{ChildTie, own_program, prepare_child},
     files::{Removals, file_watches_max},
     processes::{
-        arguments, holder, name, ports_are_visible, started, summary, tree_ports, zombie_children,
+        arguments, holder, is_running, name, ports_are_visible, started, summary, tree_ports,
+        zombie_children,
     },
-    tuning::{avoid_huge_pages, limit_unacknowledged_time},
-    usage::own_usage,
+    sockets::{
+        FULL_BACKLOG_REFUSES, ensure_port_is_unshared, is_full_queue, limit_unacknowledged_time,
+    },
+    usage::{avoid_huge_pages, own_usage},
 };
 
 /// The program that opens a URL in the user's browser.

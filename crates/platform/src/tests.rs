@@ -1,7 +1,8 @@
 //! What both implementations must do. On Linux, the feature `portable` runs these tests against the other one.
 
 use crate::{
-    SocketFolder, arguments, holder, name, own_usage, started, tree_ports, zombie_children,
+    SocketFolder, arguments, holder, is_running, name, own_usage, started, tree_ports,
+    zombie_children,
 };
 use std::{
     fs,
@@ -49,7 +50,7 @@ fn a_process_is_known_until_it_ends() {
     assert_eq!(name(pid), "sleep");
     let start = started(pid).unwrap();
     assert!(start > 0);
-    assert_eq!(started(pid), Some(start));
+    assert!(is_running(pid, start) && !is_running(pid, start + 1));
     child.kill().unwrap();
     while !zombie_children().contains(&pid) {
         std::thread::yield_now();
@@ -73,8 +74,9 @@ fn a_socket_in_a_deep_folder_has_a_short_path() {
 }
 
 #[test]
-fn usage_has_processor_time_and_open_files() {
+fn usage_has_memory_processor_time_and_open_files() {
     let usage = own_usage();
+    assert!(usage.resident_bytes.unwrap() > 0.0);
     assert!(usage.cpu_seconds.is_some());
     assert!(usage.open_files.unwrap() >= 3.0);
 }

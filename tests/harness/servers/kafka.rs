@@ -14,7 +14,6 @@ use nix::{
 };
 use std::{
     fs,
-    path::PathBuf,
     process::{Command, Stdio},
     sync::OnceLock,
     time::Duration,

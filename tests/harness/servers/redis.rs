@@ -211,7 +211,7 @@ fn run(command: &Command, folder: &Folder, port: u16) -> Result<Process> {
 
 fn cli(port: u16, arguments: &[&str]) -> Result<String> {
     let answer = Command::new("redis-cli").args(["-p", &port.to_string()]).args(arguments).output();
-    let answer = answer.with_context(|| format!("redis-cli is missing; run: {INSTALL}"))?;
+    let answer = answer.map_err(|_| skip::missing("redis-cli"))?;
     let text = String::from_utf8_lossy(&answer.stdout).trim_end().to_owned();
     ensure!(answer.status.success(), "redis-cli {arguments:?}: {text}");
     Ok(text)

@@ -107,14 +107,15 @@ fn first_run() -> Result<Tally> {
 }
 
 fn features() -> Result<Tally> {
-    // The first checks the crates above the connectors too. Of the others, only `postgres` changes those.
     let check = |package: &str, features: &str| {
         let arguments =
             ["check", "--package", package, "--no-default-features", "--features", features];
         checked::without_warnings(&mut checked::linted("quick", &arguments))
     };
+    // Of the features, only `postgres` changes the crates above the connectors.
     check("outrigger", "")?;
-    for feature in ["redis", "postgres", "cassandra", "kafka", "nats", "vault", "kubernetes"] {
+    check("outrigger", "postgres")?;
+    for feature in ["redis", "cassandra", "kafka", "nats", "vault", "kubernetes"] {
         check("outrigger-connectors", feature)?;
     }
     Ok(Tally::of_passed())

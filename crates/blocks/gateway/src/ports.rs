@@ -57,6 +57,7 @@ struct Served {
 }
 
 fn bind(address: SocketAddr) -> std::io::Result<Arc<Port>> {
+    outrigger_platform::ensure_port_is_unshared(address)?;
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;

@@ -317,7 +317,7 @@ impl AppChannel {
         request: Request<Body>,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Response<Body>, CallError>> {
-        Box::pin(async move { self.send_with(request, Timeouts::until(deadline)).await })
+        self.send_with(request, Timeouts::until(deadline))
     }
 
     /// Like [`AppChannel::send`], with explicit timeouts.

@@ -126,7 +126,7 @@ impl Process {
             );
         }
         check_program(program, command)?;
-        let own = std::env::current_exe()
+        let own = outrigger_platform::own_program()
             .map_err(|error| Failure::internal("cannot find our own program").why(error))?;
         let mut start = std::process::Command::new(own);
         start

@@ -117,7 +117,16 @@ pub(super) fn decide(
         Some(feature) if backend == Backend::External => {
             Err(Unserved { why: feature.cause(), instead: Some(feature.remedy()) })
         }
-        _ => Ok((backend, notice)),
+        Some(feature) => {
+            let notice = notice.map(|notice| {
+                format!(
+                    "{notice}; to use that system, a build needs the feature `{}`",
+                    feature.name()
+                )
+            });
+            Ok((backend, notice))
+        }
+        None => Ok((backend, notice)),
     }
 }
 

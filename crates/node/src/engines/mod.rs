@@ -379,7 +379,7 @@ fn block_on<T: Send + 'static>(
 
 fn free_bytes(folder: &Path) -> Option<u64> {
     let system = nix::sys::statvfs::statvfs(folder).ok()?;
-    u64::try_from(u128::from(system.blocks_available()) * u128::from(system.fragment_size())).ok()
+    Some(platform::DiskRoom::from(system).free_bytes)
 }
 
 fn cluster_report(node: &Cluster) -> ClusterReport {

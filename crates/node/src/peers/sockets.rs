@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use outrigger_engine_remote::SocketPath;
 use outrigger_events::Connection;
 use outrigger_kernel::World;
-use outrigger_platform::SocketFolder;
+use outrigger_platform::{FULL_BACKLOG_REFUSES, SocketFolder};
 use std::{
     collections::BTreeSet,
     fs::{self, Permissions},
@@ -175,7 +175,17 @@ impl PeerSockets {
     }
 
     async fn probe(&self, process: &str) -> io::Result<()> {
-        UnixStream::connect(self.addresses.short_path(format!("{process}{HTTP}"))?).await.map(drop)
+        let path = |ending| self.addresses.short_path(format!("{process}{ending}"));
+        match UnixStream::connect(path(HTTP)?).await {
+            Err(error)
+                if FULL_BACKLOG_REFUSES && error.kind() == io::ErrorKind::ConnectionRefused =>
+            {
+                // A datagram socket has no backlog, so only that of a dead process refuses.
+                UnixDatagram::unbound()?.connect(path(HEARTBEATS)?).map_err(|_| error)?;
+                Err(io::ErrorKind::WouldBlock.into())
+            }
+            connected => connected.map(drop),
+        }
     }
 
     /// Whether a process is certainly dead: its socket is missing or refuses connections. Other errors (no descriptors

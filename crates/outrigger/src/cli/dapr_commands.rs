@@ -41,7 +41,7 @@ pub(super) fn run(command: &DaprCommand) -> Outcome {
             ExitCode::SUCCESS,
         ),
         DaprCommand::Dashboard(_) => (
-            "There is no dashboard. `outrigger list` shows what runs, `outrigger metadata` the components of an app, \
+            "`outrigger console` opens the web console. `outrigger list` shows what runs, `outrigger metadata` the components of an app, \
              and `outrigger doctor` what is wrong.",
             ExitCode::FAILURE,
         ),

@@ -9,6 +9,7 @@ use outrigger_command::{
     output::{self, OutputArgs, OutputFormat},
     running::Running,
 };
+use outrigger_connectors::build_features;
 use outrigger_node::{
     cluster::ClusterFile,
     logging::{Sink, coloured},
@@ -17,7 +18,7 @@ use outrigger_node::{
     settings::{Layers, app::AppSettings, data_dir, flags::Flags, node::StoreDatabase},
 };
 use outrigger_platform as platform;
-use outrigger_resources::Severity;
+use outrigger_resources::{Body, Resource, Severity};
 use serde_json::json;
 use std::{path::Path, process::ExitCode, sync::Arc};
 
@@ -220,7 +221,7 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
         )),
     }
     if let Ok(space) = nix::sys::statvfs::statvfs(existing) {
-        let free_mb = space.blocks_available().saturating_mul(space.fragment_size()) >> 20;
+        let free_mb = platform::DiskRoom::from(space).free_bytes >> 20;
         let check = format!("the disk has room ({free_mb} MiB free)");
         let hint = "below 1 GiB a busy store fills it soon; make room or move the folder";
         findings.push(warn_if_hint(group, check, if free_mb < 1024 { hint } else { "" }));
@@ -308,6 +309,14 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     }
 }
 
+/// A warning for a component whose connector this build has left out.
+fn without_connector(group: &'static str, resource: &Resource) -> Option<Finding> {
+    let Body::Component(component) = &resource.body else { return None };
+    let feature = build_features::missing_for(&component.type_name)?;
+    let check = format!("this build can reach the system of {}", component.head.name);
+    Some(warn_if_hint(group, check, format!("{}; {}", feature.cause(), feature.remedy())))
+}
+
 fn resources(layers: &Layers, findings: &mut Vec<Finding>) {
     let group = "resources";
     let configured = layers.list("resources.paths").into_iter().map(Into::into).collect::<Vec<_>>();
@@ -319,6 +328,7 @@ fn resources(layers: &Layers, findings: &mut Vec<Finding>) {
     let (found, issues) = outrigger_resources::load(&paths);
     let shown: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
     let check = format!("{} resources in {} can be used", found.len(), shown.join(", "));
+    findings.extend(found.iter().filter_map(|resource| without_connector(group, resource)));
     if issues.is_empty() {
         return findings.push(passed(group, check));
     }

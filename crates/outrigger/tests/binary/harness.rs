@@ -37,7 +37,12 @@ impl Sandbox {
 
     /// A command for the binary with `arguments`, in this sandbox and isolated from the machine's settings.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_outrigger"));
+        self.command_of(env!("CARGO_BIN_EXE_outrigger").as_ref(), arguments)
+    }
+
+    /// The same for the binary at `program`.
+    pub(crate) fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
+        let mut command = Command::new(program);
         command
             .args(arguments)
             .current_dir(self.path())

@@ -48,6 +48,8 @@ fn a_component_of_any_block_is_refused_with_the_command_that_builds_it_in() {
         let sandbox = Sandbox::new();
         sandbox.file("resources/shop.yaml", &component(type_name, setting, &address));
         assert_refused(&sandbox, &RUN, feature);
+        let doctor = sandbox.output(&["doctor", "--resources-path", "resources"]).stdout;
+        assert!(String::from_utf8_lossy(&doctor).contains(&format!("the feature `{feature}`")));
     }
 }
 

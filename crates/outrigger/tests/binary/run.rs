@@ -193,6 +193,26 @@ fn an_app_that_dies_is_started_again_when_asked() {
 }
 
 #[test]
+fn an_app_is_restarted_after_an_upgrade_has_replaced_the_binary() {
+    let built = std::path::Path::new(env!("CARGO_BIN_EXE_outrigger"));
+    let folder = tempfile::tempdir_in(built.parent().unwrap()).unwrap();
+    let installed = folder.path().join("outrigger");
+    std::fs::hard_link(built, &installed).unwrap();
+    let sandbox = Sandbox::new();
+    let port = free_port().to_string();
+    let script = "echo life $$; exec sleep 600";
+    let arguments = quiet(&port, &["--ephemeral", "--restart", "--", "sh", "-c", script]);
+    let mut running = crate::harness::start(sandbox.command_of(&installed, &arguments));
+    let first = running.until("life ");
+    // The same name, but no longer the file that was started.
+    std::fs::remove_file(&installed).unwrap();
+    std::fs::hard_link(built, &installed).unwrap();
+    let app = nix::unistd::Pid::from_raw(first.rsplit(' ').next().unwrap().parse().unwrap());
+    nix::sys::signal::kill(app, Signal::SIGKILL).unwrap();
+    assert_ne!(running.until("life "), first);
+}
+
+#[test]
 fn no_child_outlives_a_killed_runtime() {
     let sandbox = Sandbox::new();
     let port = free_port().to_string();

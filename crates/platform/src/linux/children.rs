@@ -1,10 +1,10 @@
 //! Ends a child with its parent: the child asks the kernel for a signal on its parent's death.
 
 use nix::sys::{prctl, signal::Signal};
-use std::io;
+use std::{io, path::PathBuf};
 
 /// The parent's half of the arrangement by which a child gets SIGTERM when its parent dies, even by SIGKILL. Keep it for as
-/// long as the child runs. The child's half is [`prepare_child`].
+/// long as the child runs: dropping it may send the signal too. The child's half is [`prepare_child`].
 #[derive(Debug)]
 pub struct ChildTie(());
 
@@ -27,4 +27,14 @@ pub fn prepare_child() -> io::Result<()> {
     // Children inherit the runtime's opt-out of huge pages; restore the machine's default for the app.
     let _ = prctl::set_thp_disable(false);
     Ok(())
+}
+
+/// A path that starts this program again, even after an upgrade has replaced its file.
+///
+/// # Errors
+/// If the system does not tell.
+pub fn own_program() -> io::Result<PathBuf> {
+    // The real path is better while it exists: `ps` shows it.
+    let path = std::env::current_exe()?;
+    Ok(if path.exists() { path } else { "/proc/self/exe".into() })
 }

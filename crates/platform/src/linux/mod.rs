@@ -3,5 +3,5 @@
 pub(crate) mod children;
 pub(crate) mod files;
 pub(crate) mod processes;
-pub(crate) mod tuning;
+pub(crate) mod sockets;
 pub(crate) mod usage;

@@ -111,6 +111,11 @@ pub fn started(pid: i32) -> Option<u64> {
     stat(pid).filter(|stat| !matches!(stat.state, 'Z' | 'X')).map(|stat| stat.started)
 }
 
+/// Whether the process for which [`started`] returned `start` still runs.
+pub fn is_running(pid: i32, start: u64) -> bool {
+    started(pid) == Some(start)
+}
+
 /// The name of a process, empty when it is gone.
 pub fn name(pid: i32) -> String {
     fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default().trim().to_owned()

@@ -12,6 +12,12 @@ const USER_TICKS: usize = 11;
 const SYSTEM_TICKS: usize = 12;
 const START_TICKS: usize = 19;
 
+/// Turns off transparent huge pages for this process. They make an idle runtime several times as large.
+pub fn avoid_huge_pages() {
+    // A kernel that refuses only costs memory.
+    let _ = nix::sys::prctl::set_thp_disable(true);
+}
+
 /// What this process uses now.
 #[must_use]
 pub fn own_usage() -> Usage {

@@ -1,14 +1,14 @@
 //! Ends a child with its parent: a shell in the child's process group reads from a pipe that only the parent holds open. When
 //! the parent dies, the read ends, and the shell signals its group.
 
-use std::{io, process::Stdio};
+use std::{io, path::PathBuf, process::Stdio, sync::OnceLock};
 use tokio::process::{Child, Command};
 
 /// The process id 0 stands for the shell's own group.
 const WATCHER: &str = "read -r line; kill -TERM 0";
 
 /// The parent's half of the arrangement by which a child gets SIGTERM when its parent dies, even by SIGKILL. Keep it for as
-/// long as the child runs. The child's half is [`prepare_child`].
+/// long as the child runs: dropping it may send the signal too. The child's half is [`prepare_child`].
 #[derive(Debug)]
 pub struct ChildTie {
     /// The shell, with the writing end of its pipe. `None` if the child had already ended.
@@ -41,4 +41,18 @@ impl ChildTie {
 /// None on this system, where the parent does all the work.
 pub fn prepare_child() -> io::Result<()> {
     Ok(())
+}
+
+/// A path that starts this program again. After an upgrade has replaced the file, it starts the new version.
+///
+/// # Errors
+/// If the system does not tell.
+pub fn own_program() -> io::Result<PathBuf> {
+    // Read once, since some systems stop naming a file that has been replaced.
+    static PATH: OnceLock<PathBuf> = OnceLock::new();
+    if let Some(path) = PATH.get() {
+        return Ok(path.clone());
+    }
+    let path = std::env::current_exe()?;
+    Ok(PATH.get_or_init(|| path).clone())
 }

@@ -72,6 +72,12 @@ pub fn started(pid: i32) -> Option<u64> {
     Some(start_number(&column(pid, "lstart")).unwrap_or(UNKNOWN_START))
 }
 
+/// Whether the process for which [`started`] returned `start` still runs. If `ps` cannot tell, any process with that id counts.
+#[must_use]
+pub fn is_running(pid: i32, start: u64) -> bool {
+    started(pid).is_some_and(|now| now == start || now == UNKNOWN_START || start == UNKNOWN_START)
+}
+
 /// The name of a process, empty when it is gone.
 #[must_use]
 pub fn name(pid: i32) -> String {
@@ -96,7 +102,7 @@ fn start_number(date: &str) -> Option<u64> {
 }
 
 /// What `ps` shows for a process in the column `name`.
-fn column(pid: i32, name: &str) -> String {
+pub(super) fn column(pid: i32, name: &str) -> String {
     let mut ps = command("ps");
     ps.args(["-ww", "-o", &format!("{name}="), "-p", &pid.to_string()]);
     printed(ps.output()).trim().to_owned()
@@ -117,6 +123,8 @@ fn fields(listed: &str, letter: char) -> impl Iterator<Item = &str> {
 /// A command whose output does not depend on the user's language or time zone.
 fn command(program: &str) -> Command {
     let mut command = Command::new(program);
+    // The user's own path may lack the folder of `lsof`.
+    command.env("PATH", "/bin:/usr/bin:/usr/sbin:/usr/local/bin:/usr/local/sbin");
     command.env("LC_ALL", "C").env("TZ", "UTC").stdin(Stdio::null());
     command
 }

@@ -95,13 +95,14 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
+                // Setting an option fails if the client has reset the connection already. The first read then ends it.
                 // No Nagle's algorithm: small responses are sent at once.
-                stream.set_nodelay(true)?;
+                drop(stream.set_nodelay(true));
                 // Keep-alive detects a client whose machine or network has vanished.
                 let keepalive = TcpKeepalive::new()
                     .with_time(KEEP_ALIVE_AFTER)
                     .with_interval(KEEP_ALIVE_AFTER / 4);
-                SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+                drop(SockRef::from(&stream).set_tcp_keepalive(&keepalive));
                 Ok(Either::Left(stream))
             }
             Self::Unix(listener) => Ok(Either::Right(listener.accept().await?.0)),

@@ -77,12 +77,12 @@ impl AnyBroker {
         messages: Vec<NewMessage>,
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
-        Box::pin(async move {
-            match self {
-                Self::Embedded(broker) => broker.publish(topic, messages, due).await.map(drop),
-                Self::External(it) => Box::pin(it.publish(topic, messages, due, false)).await,
+        match self {
+            Self::Embedded(broker) => {
+                Box::pin(async move { broker.publish(topic, messages, due).await.map(drop) })
             }
-        })
+            Self::External(it) => Box::pin(it.publish(topic, messages, due, false)),
+        }
     }
 
     /// Publishes messages that have waited in a store since they were [checked](AnyBroker::check): see
@@ -96,12 +96,10 @@ impl AnyBroker {
         messages: Vec<NewMessage>,
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
-        Box::pin(async move {
-            match self {
-                Self::Embedded(_) => self.publish(topic, messages, due).await,
-                Self::External(it) => Box::pin(it.publish(topic, messages, due, true)).await,
-            }
-        })
+        match self {
+            Self::Embedded(_) => self.publish(topic, messages, due),
+            Self::External(it) => Box::pin(it.publish(topic, messages, due, true)),
+        }
     }
 
     /// Validates messages that are stored now and published later, while their publisher can still be told. Otherwise one

@@ -27,6 +27,9 @@ impl AnyStore {
     }
 }
 
+/// A page of keys with their items, and the token for the next page.
+type Listing = (Vec<(String, Item)>, Option<String>);
+
 impl<'a> Scope<'a> {
     /// The keys `APP||START...` of the store `name`, whatever its key prefix is. In an embedded store, `APP` has the namespace in front.
     ///
@@ -65,7 +68,7 @@ impl<'a> Scope<'a> {
         &'f self,
         token: &'f str,
         deadline: Deadline,
-    ) -> BoxFuture<'f, Result<(Vec<(String, Item)>, Option<String>), Fault>> {
+    ) -> BoxFuture<'f, Result<Listing, Fault>> {
         Box::pin(async move {
             let (found, next) = Search::new(&self.0, "", deadline)?.list(token, PAGE).await?;
             Ok((

@@ -238,7 +238,7 @@ impl StoreServer {
         let sender = UnixDatagram::unbound()?;
         sender.set_nonblocking(true)?;
         match sender.send_to(heartbeat, self.sockets.heartbeats_of(process)?) {
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+            Err(error) if !outrigger_platform::is_full_queue(&error) => Err(error),
             _ => Ok(()),
         }
     }

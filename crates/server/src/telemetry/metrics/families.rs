@@ -81,7 +81,7 @@ where
         Self { family, known: Arc::new(Mutex::new(known)), names }
     }
 
-    /// A number that no other living family has.
+    /// A number that no other family has. It is an address, which is not used again: the node keeps its families for good.
     pub(super) fn id(&self) -> usize {
         Arc::as_ptr(&self.known).addr()
     }
