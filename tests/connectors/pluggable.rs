@@ -4,10 +4,7 @@ mod program;
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
-    App, Folder, Node, Reply, Start,
-    app::subscriptions,
-    eventually,
-    wait::{Stopwatch, poll},
+    App, Folder, Node, Reply, Start, app::subscriptions, eventually, wait::poll,
 };
 use program::Program;
 use serde_json::{Value, json};

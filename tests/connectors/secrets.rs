@@ -4,7 +4,6 @@ use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     App, Folder, Node, Reply, Start, eventually,
     servers::{Kubernetes, Vault},
-    wait::Stopwatch,
 };
 use serde_json::{Value, json};
 use std::{

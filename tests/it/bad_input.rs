@@ -7,7 +7,7 @@ use outrigger_tests::{
     wait,
 };
 use serde_json::json;
-use std::{thread, time::Duration};
+use std::thread;
 
 fn node(app_id: &str) -> Result<Node> {
     Start::sidecar(app_id).components().ready()

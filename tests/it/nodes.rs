@@ -3,9 +3,9 @@
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, wait::Stopwatch};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 /// An app that responds with its name.
 fn named(name: &'static str) -> Result<App> {

@@ -2,7 +2,7 @@
 
 use super::Process;
 use crate::{Folder, ports, skip, tools, wait};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use std::{
     net::TcpStream,
     path::PathBuf,
