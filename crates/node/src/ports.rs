@@ -91,7 +91,6 @@ pub fn bind(
 /// Keeps the system from giving `port` to an outgoing connection, which would block it for a minute after its end. Connections
 /// to it are still refused.
 pub(crate) fn hold(address: IpAddr, port: u16) -> std::io::Result<Socket> {
-    platform::ensure_port_is_unshared(at)?;
     bound_socket(SocketAddr::new(address, port), false)
 }
 
@@ -157,6 +156,7 @@ fn listen(at: SocketAddr, is_one_of_several: bool) -> std::io::Result<TcpListene
 
 /// If it is one of several, an IPv6 socket is IPv6-only.
 fn bound_socket(at: SocketAddr, is_one_of_several: bool) -> std::io::Result<Socket> {
+    platform::ensure_port_is_unshared(at)?;
     let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
     if at.is_ipv6() {
         socket.set_only_v6(is_one_of_several)?;
