@@ -2,7 +2,7 @@
 //! it can run alone: `cargo xtask test --long recovery seeds`.
 
 use super::{
-    end_to_end, platforms, rust_client,
+    platforms, rust_client, slow,
     tally::{self, Tally},
     with_binary,
 };
@@ -35,6 +35,7 @@ const PARTS: &[Part] = &[
     },
     Part { name: "macos", about: "a type check for Apple silicon", run: platforms::macos },
     Part { name: "arm", about: "the demo for ARM Linux, under qemu", run: platforms::arm },
+    Part { name: "slow", about: "the slow tests of the crates", run: slow::run },
     Part { name: "links", about: "links in the documentation of the code", run: links },
     Part { name: "alerts", about: "the alert rules, in Prometheus's own tool", run: alert_rules },
     Part {
@@ -42,7 +43,11 @@ const PARTS: &[Part] = &[
         about: "memory, threads and flushes stay in their ranges",
         run: figures,
     },
-    Part { name: "release", about: "the end-to-end tests on the release build", run: release },
+    Part {
+        name: "release",
+        about: "all end-to-end tests, the slow ones too, on the release build",
+        run: release,
+    },
     Part {
         name: "failover",
         about: "connectors while servers with several nodes fail",
@@ -153,7 +158,11 @@ fn release_and_tests() -> Result<(PathBuf, Vec<TestProgram>)> {
 fn release() -> Result<Tally> {
     let (binary, programs) = release_and_tests()?;
     rust_client()?;
-    end_to_end(&programs, &binary)
+    let mut sum = Tally::default();
+    for program in programs.iter().filter(|program| program.is_end_to_end()) {
+        sum.add(tally::run(&mut with_binary(program, &binary)?)?);
+    }
+    Ok(sum)
 }
 
 fn failover() -> Result<Tally> {

@@ -22,6 +22,7 @@
 
 pub(crate) mod long;
 mod platforms;
+mod slow;
 mod tally;
 
 use crate::{
@@ -136,7 +137,7 @@ fn crate_tests(programs: &[TestProgram]) -> Result<Tally> {
     let work = || {
         let mut tally = Tally::default();
         while let Some(program) = programs.get(next.fetch_add(1, Ordering::Relaxed)) {
-            tally.add(tally::run(&mut program.command())?);
+            tally.add(tally::run(slow::leave_out(program, &mut program.command()))?);
         }
         Ok(tally)
     };
@@ -161,7 +162,7 @@ fn rust_client() -> Result<()> {
 fn end_to_end(programs: &[TestProgram], binary: &Path) -> Result<Tally> {
     let mut tally = Tally::default();
     for program in programs.iter().filter(|program| program.is_end_to_end()) {
-        tally.add(tally::run(&mut with_binary(program, binary)?)?);
+        tally.add(tally::run(slow::leave_out(program, &mut with_binary(program, binary)?))?);
     }
     Ok(tally)
 }

@@ -44,12 +44,21 @@ impl Tally {
         }
     }
 
+    /// How many tests there were, whatever their result.
+    pub(crate) fn count(&self) -> usize {
+        self.passed + self.failed + self.skipped_count()
+    }
+
+    fn skipped_count(&self) -> usize {
+        self.skipped.values().map(Vec::len).sum()
+    }
+
     /// Prints what was skipped and the sum. Fails if a test has.
     pub(crate) fn conclude(self) -> Result<()> {
         for (reason, names) in &self.skipped {
             shell::say(&format!("\nskipped, because {reason}:\n    {}", names.join("\n    ")));
         }
-        let skipped: usize = self.skipped.values().map(Vec::len).sum();
+        let skipped = self.skipped_count();
         shell::say(&format!("\n{} passed, {} failed, {skipped} skipped", self.passed, self.failed));
         if self.failed > 0 {
             bail!("{} tests failed", self.failed);

@@ -1,0 +1,63 @@
+//! Tests that `cargo xtask test` leaves to `--long`. Each takes long, and has a quicker relative among the usual tests.
+//!
+//! They are listed here, and not marked as ignored, so that `cargo test` in their crate still runs them.
+
+use super::tally::{self, Tally};
+use crate::checked::{self, TestProgram};
+use anyhow::{Result, ensure};
+use std::process::Command;
+
+/// Test programs, and the full names of their slow tests.
+const SLOW: &[(&str, &[&str])] = &[
+    ("outrigger_engine_raft", &["tests::conformance::a_follower_conforms"]),
+    ("outrigger_engine_remote", &["tests::conformance::every_exercise_over_local"]),
+    (
+        "outrigger_engine_local",
+        &["index::tests::damage::every_flipped_byte_is_an_error_or_no_difference"],
+    ),
+    ("crash", &["killed_at_random_instants"]),
+    ("recovery", &["seeds::more_random_scripts_survive_more_random_crashes"]),
+    (
+        "invariants",
+        &[
+            "data::sites::finds_planted_bugs",
+            "work::workflows::finds_activities_that_start_after_the_end",
+        ],
+    ),
+    (
+        "it",
+        &[
+            "cluster::credentials::a_host_is_evicted_when_its_token_is_revoked_or_expires",
+            "cluster::credentials::the_secret_changes_without_a_failed_request",
+            "cluster::restarts::events_in_flight_stay_with_their_handlers",
+            "once::javascript_on_three_nodes",
+            "once::python_on_three_nodes",
+            // Seven runtimes under load must recover within a set time, which takes the release build.
+            "outages::every_block_outlasts_faults_of_machines_and_networks",
+        ],
+    ),
+];
+
+fn of(program: &TestProgram) -> &'static [&'static str] {
+    SLOW.iter().find(|(name, _)| *name == program.name).map_or(&[], |(_, tests)| tests)
+}
+
+/// Makes `command`, which runs `program`, leave out its slow tests.
+pub(super) fn leave_out<'a>(program: &TestProgram, command: &'a mut Command) -> &'a mut Command {
+    command.arg("--exact").args(of(program).iter().flat_map(|test| ["--skip", test]))
+}
+
+/// Runs the slow tests of the crates. The slow end-to-end tests run with all others, in the part `release`.
+pub(super) fn run() -> Result<Tally> {
+    let mut sum = Tally::default();
+    for program in checked::test_programs()? {
+        let tests = of(&program);
+        if tests.is_empty() || program.is_end_to_end() {
+            continue;
+        }
+        let tally = tally::run(program.command().arg("--exact").args(tests))?;
+        ensure!(tally.count() == tests.len(), "one of these tests has been renamed: {tests:?}");
+        sum.add(tally);
+    }
+    Ok(sum)
+}
