@@ -31,6 +31,7 @@ mod outages;
 mod payloads;
 mod policies;
 mod process;
+mod protections;
 mod released;
 mod reload;
 mod remote_store;

@@ -86,6 +86,7 @@ mod bulkhead;
 pub mod cache;
 mod class;
 mod context;
+pub mod credentials;
 mod deprecated;
 mod drive;
 mod explain;

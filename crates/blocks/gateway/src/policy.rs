@@ -18,7 +18,6 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 use std::sync::Arc;
 
-const CLAIMS: HeaderName = HeaderName::from_static("outrigger-claims");
 /// What is percent-encoded in a subject, besides all that is not ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
 /// About how many subjects or addresses a limit counts at once.
@@ -178,7 +177,7 @@ impl Policy {
         }
         if let Some(Identity { subject, encoded, .. }) = identity.as_deref() {
             head.headers.insert(marks::SUBJECT, subject.clone());
-            head.headers.insert(CLAIMS, encoded.clone());
+            head.headers.insert(marks::CLAIMS, encoded.clone());
         }
         Ok(identity)
     }

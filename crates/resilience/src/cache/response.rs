@@ -228,7 +228,14 @@ impl<B: Clone> ResponseCache<B> {
         }
         let took = times.now.since(times.asked_at);
         let validity = rules::validity_of(settings, request, response, times.wall, took)?;
-        let varied = rules::varied(request.headers, response.headers)?;
+        let mut varied = rules::varied(request.headers, response.headers)?;
+        // Servers that read a cookie or an API key seldom say so in `Vary`.
+        let is_for_all = validity.shareable && !response.headers.contains_key(header::SET_COOKIE);
+        if settings.shared && !is_for_all {
+            for name in crate::credentials::names(request.headers) {
+                varied.push((name.clone(), rules::header_values(request.headers, name)));
+            }
+        }
         let headers = response.headers;
         let kept = headers.iter().filter(|(name, _)| rules::is_stored_header(name, headers));
         let headers: HeaderMap = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
@@ -369,13 +376,11 @@ impl<B: Clone> ResponseCache<B> {
     }
 
     /// The single-flight key of a request: the URI, the scope, and every header that may select the response. Until a
-    /// response has sent `Vary`, these are the headers listed here.
+    /// response has sent `Vary`, these are the credentials and the headers listed here.
     #[must_use]
     pub fn flight_key(&self, request: &RequestHead<'_>) -> String {
-        const SELECTING: [HeaderName; 8] = [
+        const SELECTING: [HeaderName; 6] = [
             HeaderName::from_static(crate::header::SUBJECT),
-            header::AUTHORIZATION,
-            header::COOKIE,
             header::ACCEPT,
             header::ACCEPT_ENCODING,
             header::ACCEPT_LANGUAGE,
@@ -389,7 +394,7 @@ impl<B: Clone> ResponseCache<B> {
         // A request after a write must not join a flight from before it.
         key.push('\n');
         key.push_str(&removed.to_string());
-        for name in known.chain(&SELECTING) {
+        for name in known.chain(&SELECTING).chain(crate::credentials::names(request.headers)) {
             for value in request.headers.get_all(name) {
                 // Names and values contain no line breaks, so the key is unambiguous.
                 key.push('\n');

@@ -1,8 +1,11 @@
 //! Idempotency keys of calls of the app. They are checked where the app runs, after its access list and middleware.
 
 use super::{
-    KEY, Tasks, digest, in_task, keys, refusal, request, response, store_fault, stored,
-    with_settings,
+    KEY, Tasks, digest, in_task, keys,
+    owner::Owner,
+    refusal, request,
+    response::{self, Withheld},
+    store_fault, stored, with_settings,
 };
 use crate::{
     Host,
@@ -130,6 +133,7 @@ async fn handle(host: Arc<Host>, call: GatedCall) -> Result<Result<Reply, CallEr
                 "the app requires an idempotency key".to_owned(),
             )
         })?;
+    let owner = Owner::of(head, &settings);
     // A call that has not reached the app when the runtime stops leaves its key free for another instance.
     let withdrawn = async {
         host.part().get_or_init(Tasks::default).1.cancelled().await;
@@ -138,7 +142,8 @@ async fn handle(host: Arc<Host>, call: GatedCall) -> Result<Result<Reply, CallEr
     let sending = async {
         match call.send(app, withdrawn).await {
             Ok(reply) => {
-                let (ending, reply) = response::keep(reply, settings.stores_server_errors).await;
+                let (ending, reply) =
+                    response::keep(reply, &owner, settings.stores_server_errors).await;
                 (ending, Ok(reply))
             }
             Err(error) if error.nothing_sent() => (Ending::NotDone, Err(error)),
@@ -153,15 +158,28 @@ async fn handle(host: Arc<Host>, call: GatedCall) -> Result<Result<Reply, CallEr
         }
         Err(known) => known,
     };
-    let mut reply = response::replay(stored(&host, known)?).map_err(|status| {
-        let message = format!("the request with this idempotency key was done and answered with {status}, but the response was too large to store, or cut off");
-        refusal(&host, &catalogue::IDEMPOTENCY_NOT_STORED, message)
-    })?;
+    let mut reply =
+        response::replay(stored(&host, known)?, &owner).map_err(|why| withheld(&host, &why))?;
     if let Some(whole) = reply.extensions_mut().remove::<Whole>() {
         *reply.body_mut() = body::full(held(&host.settings.body_memory, whole)?);
     }
     host.metrics.keyed("replayed");
     Ok(Ok(reply))
+}
+
+fn withheld(host: &Host, why: &Withheld) -> Fault {
+    match why {
+        Withheld::OtherOwner => {
+            let message = "the request with this idempotency key was done, and its response goes only to the credentials that it had";
+            refusal(host, &catalogue::IDEMPOTENCY_MISMATCH, message.to_owned())
+        }
+        Withheld::NoBody { status } => {
+            let message = format!(
+                "the request with this idempotency key was done and answered with {status}, but the response was too large to store, or cut off"
+            );
+            refusal(host, &catalogue::IDEMPOTENCY_NOT_STORED, message)
+        }
+    }
 }
 
 fn is_grpc(head: &Parts) -> bool {

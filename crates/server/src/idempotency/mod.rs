@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `calls.rs` | keys of calls of the app |
 //! | `response.rs` | the stored form of the app's response |
+//! | `owner.rs` | who may have that response |
 //! | `own.rs` | keys of the app's own requests, such as a publish |
 //!
 //! The states of a key are in [`outrigger_work::idempotency`]. Its entry is in the table `0x0b00`, under the app and a hash of
@@ -11,6 +12,7 @@
 
 mod calls;
 mod own;
+mod owner;
 mod response;
 
 pub(crate) use calls::guard_app;

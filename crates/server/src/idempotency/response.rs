@@ -1,6 +1,6 @@
 //! The stored form of an app's response, and which responses are stored.
 
-use super::{REFUSAL, REPLAYED};
+use super::{REFUSAL, REPLAYED, owner::Owner};
 use crate::{errors::http_of, http::Reply, listener::body_memory::Whole};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
@@ -26,6 +26,17 @@ struct Stored {
     body: Option<Bytes>,
     #[prost(bytes = "bytes", repeated, tag = "4")]
     trailers: Vec<Bytes>,
+    /// The hash of the request's [`Owner`].
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    owner: Option<Bytes>,
+}
+
+/// Why a stored response is not given.
+pub(super) enum Withheld {
+    /// Other credentials have made the request.
+    OtherOwner,
+    /// Only its status was stored.
+    NoBody { status: u32 },
 }
 
 /// Whether a response with this status is the request's last word. The others ask the client to try again.
@@ -43,7 +54,11 @@ fn status_in(headers: &HeaderMap, otherwise: StatusCode) -> StatusCode {
 }
 
 /// Reads as much of `reply` as can be stored. Returns what becomes of its key, and the response for its caller.
-pub(super) async fn keep(reply: Reply, stores_server_errors: bool) -> (Ending, Reply) {
+pub(super) async fn keep(
+    reply: Reply,
+    owner: &Owner,
+    stores_server_errors: bool,
+) -> (Ending, Reply) {
     let status = status_in(reply.headers(), reply.status());
     // The app may pass on the answer of another whose key is under way.
     let asks_again =
@@ -75,6 +90,7 @@ pub(super) async fn keep(reply: Reply, stores_server_errors: bool) -> (Ending, R
         headers: listed(&head.headers),
         body: is_whole.then(|| seen.clone()),
         trailers: listed(&trailers),
+        owner: Some(owner.hash.clone()),
     };
     let ending = match is_final(status_in(&trailers, status), stores_server_errors) {
         // The status of gRPC comes last.
@@ -91,11 +107,15 @@ pub(super) async fn keep(reply: Reply, stores_server_errors: bool) -> (Ending, R
     (ending, Reply::from_parts(head, body))
 }
 
-/// The response that was stored, or only its status if it has no body to give.
-pub(super) fn replay(stored: Bytes) -> Result<Reply, u32> {
+/// The response that was stored, if it is for `owner`.
+pub(super) fn replay(stored: Bytes, owner: &Owner) -> Result<Reply, Withheld> {
     let stored = Stored::decode_record(stored).unwrap_or_default();
+    if !owner.owns(stored.owner.as_ref()) {
+        return Err(Withheld::OtherOwner);
+    }
     let status = u16::try_from(stored.status).ok().and_then(|it| StatusCode::from_u16(it).ok());
-    let (status, content) = status.zip(stored.body).ok_or(stored.status)?;
+    let (status, content) =
+        status.zip(stored.body).ok_or(Withheld::NoBody { status: stored.status })?;
     let counted = Whole::of(&content).filter(|_| stored.trailers.is_empty());
     let mut reply = Reply::new(whole(content, mapped(&stored.trailers)));
     (*reply.status_mut(), *reply.headers_mut()) = (status, mapped(&stored.headers));

@@ -60,6 +60,12 @@ struct TokenResponse {
     expires_in: Option<Value>,
 }
 
+/// An extension of a request that has got the runtime's own token, which says nothing about the caller.
+#[derive(Clone)]
+pub(crate) struct AddedToken {
+    pub(crate) header: HeaderName,
+}
+
 impl ClientCredentials {
     pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
         let header = settings.required(&["headerName"])?;
@@ -112,6 +118,7 @@ impl ClientCredentials {
             }
         };
         head.headers.insert(self.header.clone(), token.value.clone());
+        head.extensions.insert(AddedToken { header: self.header.clone() });
         Ok(())
     }
 

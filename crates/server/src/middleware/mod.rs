@@ -25,6 +25,7 @@ use crate::{
 };
 use bearer::Bearer;
 pub use bearer::Claims;
+pub(crate) use client_credentials::AddedToken;
 use client_credentials::ClientCredentials;
 use condition::RequestCondition;
 use http::{Response, StatusCode, request::Parts};

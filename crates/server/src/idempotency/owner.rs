@@ -1,0 +1,141 @@
+//! Whose request a call is. A stored response goes only to the credentials that made the request.
+//!
+//! The owner is stored with the response, and is no part of the key's address. If it were, a retry with a renewed token
+//! would find no entry, and the app would do the work twice.
+
+use super::digest;
+use crate::middleware::{AddedToken, Claims};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, header, request::Parts};
+use outrigger_calls::marks;
+use outrigger_resilience::credentials;
+use outrigger_resources::Idempotency;
+use serde_json::Value;
+
+/// The starts of the names of cookies that analytics and load balancers change between two attempts.
+const VOLATILE_COOKIES: [&str; 8] =
+    ["_ga=", "_ga_", "_gid=", "_gcl_", "_fbp=", "__cf_bm=", "AWSALB", "outrigger-session="];
+
+/// The credentials of a call.
+pub(super) struct Owner {
+    pub(super) hash: Bytes,
+    /// Whether the call is from a client of the gateway that only the app can identify.
+    is_unverified_client: bool,
+}
+
+impl Owner {
+    pub(super) fn of(head: &Parts, settings: &Idempotency) -> Self {
+        let has = |name: &str| head.headers.get(name).is_some_and(|value| !value.is_empty());
+        let is_client = head.headers.contains_key(marks::GATEWAY);
+        // An app that names its user vouches for that user. A client of the gateway can name anyone.
+        let is_vouched_for = !is_client
+            && !settings.scope_headers.is_empty()
+            && settings.scope_headers.iter().all(|name| has(name));
+        Self {
+            hash: if is_vouched_for { digest([]) } else { hash_of_credentials(head) },
+            is_unverified_client: is_client && !has(marks::SUBJECT.as_str()),
+        }
+    }
+
+    /// Whether it may have a response that was stored for the owner with the hash `stored`.
+    pub(super) fn owns(&self, stored: Option<&Bytes>) -> bool {
+        // Earlier releases stored no owner. Their keys tell calling apps and the gateway's subjects apart, and nobody else.
+        stored.map_or(!self.is_unverified_client, |stored| *stored == self.hash)
+    }
+}
+
+fn hash_of_credentials(head: &Parts) -> Bytes {
+    let login = verified_login(head);
+    let added = head.extensions.get::<AddedToken>().map(|token| &token.header);
+    let mut parts = Vec::new();
+    for name in credentials::names(&head.headers) {
+        if added == Some(name) || name.as_str().starts_with("dapr-") {
+            continue;
+        }
+        let values = match &login {
+            Some(login) if name == header::AUTHORIZATION => vec![login.as_bytes()],
+            _ if name == header::COOKIE => lasting_cookies(&head.headers),
+            _ => head.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect(),
+        };
+        parts.extend(values.into_iter().flat_map(|value| [name.as_str().as_bytes(), value]));
+    }
+    digest(parts)
+}
+
+/// The issuer and subject of a bearer token that the gateway or the app's middleware has verified. They outlast a renewal.
+fn verified_login(head: &Parts) -> Option<String> {
+    let login = |claims: &Value| Some(format!("{} {}", claims.get("iss")?, claims.get("sub")?));
+    if let Some(Claims(claims)) = head.extensions.get() {
+        return login(claims);
+    }
+    let json = URL_SAFE_NO_PAD.decode(head.headers.get(marks::CLAIMS)?).ok()?;
+    login(&serde_json::from_slice(&json).ok()?)
+}
+
+/// The cookies that may hold a login, sorted. HTTP/1.1 and HTTP/2 spread them over header fields differently.
+fn lasting_cookies(headers: &HeaderMap) -> Vec<&[u8]> {
+    let is_volatile =
+        |cookie: &[u8]| VOLATILE_COOKIES.iter().any(|start| cookie.starts_with(start.as_bytes()));
+    let fields = headers.get_all(header::COOKIE).iter();
+    let mut cookies: Vec<_> = fields
+        .flat_map(|field| field.as_bytes().split(|byte| *byte == b';'))
+        .map(<[u8]>::trim_ascii)
+        .filter(|cookie| !cookie.is_empty() && !is_volatile(cookie))
+        .collect();
+    cookies.sort_unstable();
+    cookies
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Engine, Idempotency, Owner, URL_SAFE_NO_PAD};
+
+    const CLIENT: (&str, &str) = ("outrigger-gateway", "shop.example.com");
+
+    fn owner(headers: &[(&str, &str)]) -> Owner {
+        let request = headers
+            .iter()
+            .fold(http::Request::builder(), |it, (name, value)| it.header(*name, *value));
+        let settings =
+            Idempotency { scope_headers: vec!["x-customer".to_owned()], ..Idempotency::DEFAULT };
+        Owner::of(&request.body(()).unwrap().into_parts().0, &settings)
+    }
+
+    fn is_replayed(first: &[(&str, &str)], second: &[(&str, &str)]) -> bool {
+        owner(second).owns(Some(&owner(first).hash))
+    }
+
+    #[test]
+    fn other_credentials_get_no_response() {
+        for name in ["authorization", "cookie", "x-api-key", "x-auth-token", "x-user-id"] {
+            assert!(is_replayed(&[(name, "a")], &[(name, "a")]), "{name}");
+            assert!(!is_replayed(&[(name, "a")], &[(name, "b")]), "{name}");
+            assert!(!is_replayed(&[(name, "a")], &[]), "{name}");
+        }
+        let named = ("x-customer", "7");
+        assert!(!is_replayed(&[CLIENT, named, ("cookie", "sid=a")], &[CLIENT, named]));
+    }
+
+    #[test]
+    fn honest_retries_get_their_response() {
+        assert!(is_replayed(
+            &[("cookie", "sid=a; _ga=1; theme=dark"), ("user-agent", "a")],
+            &[("cookie", "theme=dark"), ("cookie", "sid=a"), ("x-csrf-token", "2")]
+        ));
+        let claims = URL_SAFE_NO_PAD.encode(r#"{"iss": "i", "sub": "ann"}"#);
+        for user in [("x-customer", "7"), ("outrigger-claims", &claims)] {
+            assert!(is_replayed(
+                &[user, ("authorization", "old")],
+                &[user, ("authorization", "new")]
+            ));
+        }
+    }
+
+    #[test]
+    fn a_response_without_an_owner_goes_to_no_unverified_client() {
+        assert!(owner(&[]).owns(None));
+        assert!(owner(&[CLIENT, ("outrigger-subject", "ann")]).owns(None));
+        assert!(!owner(&[CLIENT]).owns(None));
+    }
+}
