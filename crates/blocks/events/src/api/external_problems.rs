@@ -21,9 +21,14 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         components.flat_map(|one| of_broker(&one.broker, &one.name, &one.app, now)).collect();
     if let Some(subscriptions) = host.part::<Subscriptions>().get() {
         if let Some((since, cause)) = subscriptions.discovery_failure().as_deref() {
-            let (app, what) =
-                (host.storage_name(), "the app did not say all that it subscribes to");
-            let problem = ListedProblem::new(Severity::Warning, "subscription-failing", &app, what);
+            let app = host.storage_name();
+            let problem = if subscriptions.is_closed_to_gateway() {
+                let what = "the app gets no requests from the gateway until it lists its subscriptions, or responds with 404 if it has none";
+                ListedProblem::new(Severity::Error, "closed-to-gateway", &app, what)
+            } else {
+                let what = "the app did not say all that it subscribes to";
+                ListedProblem::new(Severity::Warning, "subscription-failing", &app, what)
+            };
             problems.push(problem.since(*since).cause(cause).next(command_line(
                 "metadata",
                 &[],

@@ -8,9 +8,11 @@
 //! | the app does not listen, or times out | retried without limit, and reported after 10 s |
 //! | 502 to 504, "too many requests" and the like, a gRPC error | retried up to 10 times; then no result, and an error is logged |
 //! | 404, 405, `UNIMPLEMENTED` | the app has no subscriptions |
-//! | any other status, an unreadable response | no result, and a warning is logged |
+//! | a redirect, another 4xx, 501, a page that is no list | no result, and a warning is logged; the app seems to have no such route |
+//! | another 5xx, a list that cannot be read | no result, and a warning is logged |
 //!
-//! Without a result, the app's earlier subscriptions stay in force, if it has any.
+//! Without a result, the app's earlier subscriptions stay in force, if it has any. [`NoList`] tells the gateway whether the app
+//! may have routes for events that are not known.
 //!
 //! An invalid entry does not affect the others.
 
@@ -57,6 +59,17 @@ pub(crate) enum Discovery {
     Transient(String),
     /// The app returned an error that a retry would not change.
     Refused(String),
+    /// The response is what an app gives for any path that it does not know: a start page, a redirect, a demand to log in.
+    NoRoute(String),
+}
+
+/// Why discovery has ended without a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoList {
+    /// The app offers none.
+    NotOffered,
+    /// The app has failed, and may well have subscriptions.
+    Failed,
 }
 
 /// Waits until the app listens.
@@ -64,45 +77,39 @@ pub(crate) async fn listening(channel: &AppChannel) {
     channel.wait_until_open(POLL_INTERVAL).await;
 }
 
-/// Requests the app's subscriptions, with retries. The error says why there is no usable response. `report` is told once
-/// why the app gives none at all, if that lasts, and at the end what is missing from the result, if anything.
+/// Requests the app's subscriptions, with retries. The error says why there is no usable response. `report` is told the first error,
+/// why the app gives no response at all if that lasts, and at the end what is missing from the result, if anything.
 pub(crate) async fn ask(
     channel: &Arc<AppChannel>,
     app_id: &str,
     world: &dyn World,
     report: impl Fn(Option<String>),
-) -> Result<Vec<Subscription>, String> {
+) -> Result<Vec<Subscription>, NoList> {
     let mut report_due = Some(Deadline::after(world, REQUEST_TIMEOUT));
     let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
     let (mut round, mut errors) = (0_u32, 0);
     loop {
-        let deadline = Deadline::after(world, REQUEST_TIMEOUT);
-        let result = if channel.target().protocol.is_grpc() {
-            ask_grpc(channel, deadline, world).await
-        } else {
-            ask_http(channel, app_id, deadline, world).await
-        };
-        match result {
-            Discovery::Subscriptions(entries) => {
-                let (list, unusable) = usable(entries);
-                report(unusable);
-                tracing::info!(topics = list.len(), "the app was asked for its subscriptions");
-                warn_of_duplicates(&list, "the last");
-                return Ok(list);
+        match ask_once(channel, app_id, world).await {
+            Discovery::Subscriptions(entries) => return Ok(accept(entries, &report)),
+            Discovery::NoRoute(reason) => {
+                tracing::warn!(%reason, "the app did not say what it subscribes to; only subscriptions from resource files apply");
+                report(Some(reason));
+                return Err(NoList::NotOffered);
             }
             Discovery::Refused(reason) => {
-                tracing::warn!(%reason, "the app did not say what it subscribes to; only subscriptions from resource files apply");
-                report(Some(reason.clone()));
-                return Err(reason);
+                tracing::warn!(%reason, "the app did not say what it subscribes to");
+                report(Some(reason));
+                return Err(NoList::Failed);
             }
             Discovery::Transient(reason) if errors >= RETRIES_MAX => {
                 tracing::error!(%reason, "the app did not say what it subscribes to");
-                report(Some(reason.clone()));
-                return Err(reason);
+                report(Some(reason));
+                return Err(NoList::Failed);
             }
             Discovery::Transient(reason) => {
                 if errors == 0 {
                     tracing::warn!(%reason, "the app could not say what it subscribes to; it is asked again");
+                    report(Some(reason));
                 }
                 errors += 1;
             }
@@ -121,6 +128,49 @@ pub(crate) async fn ask(
         round = round.saturating_add(1);
         world.sleep(pauses.delay(round, world.random())).await;
     }
+}
+
+/// Asks an app that has failed until it no longer does. The failure has been logged and reported already.
+pub(crate) async fn ask_until_known(
+    channel: &Arc<AppChannel>,
+    app_id: &str,
+    world: &dyn World,
+    report: impl Fn(Option<String>),
+) -> Result<Vec<Subscription>, NoList> {
+    let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
+    let mut round = 0_u32;
+    loop {
+        round = round.saturating_add(1);
+        world.sleep(pauses.delay(round, world.random())).await;
+        match ask_once(channel, app_id, world).await {
+            Discovery::Subscriptions(entries) => return Ok(accept(entries, &report)),
+            Discovery::NoRoute(reason) => {
+                report(Some(reason));
+                return Err(NoList::NotOffered);
+            }
+            Discovery::Unreachable(_) | Discovery::Transient(_) | Discovery::Refused(_) => {}
+        }
+    }
+}
+
+async fn ask_once(channel: &Arc<AppChannel>, app_id: &str, world: &dyn World) -> Discovery {
+    let deadline = Deadline::after(world, REQUEST_TIMEOUT);
+    if channel.target().protocol.is_grpc() {
+        ask_grpc(channel, deadline, world).await
+    } else {
+        ask_http(channel, app_id, deadline, world).await
+    }
+}
+
+fn accept(
+    entries: Vec<Result<Subscription, String>>,
+    report: &impl Fn(Option<String>),
+) -> Vec<Subscription> {
+    let (list, unusable) = usable(entries);
+    report(unusable);
+    tracing::info!(topics = list.len(), "the app was asked for its subscriptions");
+    warn_of_duplicates(&list, "the last");
+    list
 }
 
 /// The entries that can be used, and what is wrong with the first of the others.
@@ -159,8 +209,8 @@ async fn ask_grpc(channel: &Arc<AppChannel>, deadline: Deadline, world: &dyn Wor
         // A server without the callback service has no subscriptions.
         Code::Unimplemented => Discovery::Subscriptions(Vec::new()),
         Code::Unavailable | Code::DeadlineExceeded => Discovery::Unreachable(reason),
-        Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied => {
-            Discovery::Refused(reason)
+        Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied | Code::NotFound => {
+            Discovery::NoRoute(reason)
         }
         _ => Discovery::Transient(reason),
     }
@@ -237,7 +287,12 @@ async fn ask_http(
         return match listing::read(&content) {
             Ok(list) => Discovery::Subscriptions(list),
             Err(reason) => {
-                Discovery::Refused(format!("GET {} answered {reason}", names::SUBSCRIBE_PATH))
+                let reason = format!("GET {} answered {reason}", names::SUBSCRIBE_PATH);
+                if listing::is_meant_as_list(&content) {
+                    Discovery::Refused(reason)
+                } else {
+                    Discovery::NoRoute(reason)
+                }
             }
         };
     }
@@ -253,6 +308,8 @@ async fn ask_http(
         | StatusCode::BAD_GATEWAY
         | StatusCode::SERVICE_UNAVAILABLE
         | StatusCode::GATEWAY_TIMEOUT => Discovery::Transient(reason),
-        _ => Discovery::Refused(reason),
+        StatusCode::NOT_IMPLEMENTED => Discovery::NoRoute(reason),
+        _ if status.is_server_error() => Discovery::Refused(reason),
+        _ => Discovery::NoRoute(reason),
     }
 }

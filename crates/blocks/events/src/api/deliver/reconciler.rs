@@ -15,7 +15,7 @@
 use super::{
     absence::Absence,
     delivery::{AppConsumer, Context, DeliveryTarget, TopicConsumer},
-    discovery,
+    discovery::{self, NoList},
     grpc_app::GrpcApp,
     http_app::HttpApp,
     slow_start::{self, SlowStart},
@@ -83,7 +83,12 @@ struct App {
     /// Its programmatic subscriptions; `None` until discovery has ended.
     programmatic: Option<Vec<Arc<Subscription>>>,
     /// The running discovery.
-    asking: Option<BoxFuture<'static, Result<Vec<Subscription>, String>>>,
+    asking: Option<BoxFuture<'static, Result<Vec<Subscription>, NoList>>>,
+    /// Whether `programmatic` is what the app has said, and not merely empty because the app has failed. Until then any path may
+    /// be the route of a subscription, so nothing is let in from a gateway.
+    is_list_known: bool,
+    /// The discovery that follows a failed one behind a gateway. Nothing waits for it.
+    asking_again: Option<BoxFuture<'static, Result<Vec<Subscription>, NoList>>>,
 }
 
 /// One subscription that is served.
@@ -153,11 +158,12 @@ impl Reconciler {
                 () = until_exposed(&self.shared), if !self.has_to_ask => self.has_to_ask = true,
                 () = finished(&mut self.retry_timer) => {}
                 () = finished(&mut self.app.waiting) => self.app.listens = true,
-                () = finished(&mut self.app.closing) => (self.app.listens, self.app.was_healthy) = (false, false),
+                () = finished(&mut self.app.closing) => self.port_closed(),
                 () = finished(&mut self.app.returning) => {}
                 () = finished(&mut self.app.unhealthy) => self.end_external(),
                 () = self.app.is_away.notified() => self.await_return(),
-                wanted = finished(&mut self.app.asking) => self.app.set_programmatic(wanted.ok()),
+                wanted = finished(&mut self.app.asking) => self.discovered(wanted),
+                wanted = finished(&mut self.app.asking_again) => self.discovered(wanted),
                 () = drive(&mut self.leaving) => {}
                 () = any_ended(&self.serving) => self.drop_ended().await,
             }
@@ -222,6 +228,39 @@ impl Reconciler {
         !failed && !waits && (held_back || self.app.asking.is_none())
     }
 
+    /// Stores the result of discovery. Without a list, the earlier subscriptions stay.
+    fn discovered(&mut self, result: Result<Vec<Subscription>, NoList>) {
+        let programmatic = self.app.programmatic.get_or_insert_default();
+        match result {
+            Ok(list) => {
+                *programmatic = list.into_iter().map(Arc::new).collect();
+                self.app.is_list_known = true;
+            }
+            Err(NoList::NotOffered) => self.app.is_list_known = true,
+            Err(NoList::Failed) => self.ask_again_behind_gateway(),
+        }
+    }
+
+    /// Keeps asking once a gateway needs the list, so that one error does not shut clients out until a restart.
+    fn ask_again_behind_gateway(&mut self) {
+        let shared = Arc::clone(&self.shared);
+        let Some(channel) = shared.target.app.clone() else { return };
+        self.app.asking_again = Some(Box::pin(async move {
+            until_exposed(&shared).await;
+            let target = &shared.target;
+            let report = |why| shared.set_discovery_failure(why);
+            discovery::ask_until_known(&channel, &target.app_id, &*target.world, report).await
+        }));
+    }
+
+    fn port_closed(&mut self) {
+        self.app.listens = false;
+        self.app.was_healthy = false;
+        self.app.asking_again = None;
+        // The failure was that of the process that has ended.
+        self.shared.set_discovery_failure(None);
+    }
+
     fn await_return(&mut self) {
         if let (None, Some(channel)) = (&self.app.returning, self.shared.target.app.clone()) {
             tracing::warn!("the app is away; its events wait for it, or go to its other instances");
@@ -263,12 +302,13 @@ impl Reconciler {
             let app_id = Arc::clone(&self.shared.target.app_id);
             let shared = Arc::clone(&self.shared);
             let report = move |why| shared.set_discovery_failure(why);
+            self.app.asking_again = None;
             self.app.asking =
                 Some(Box::pin(
                     async move { discovery::ask(&channel, &app_id, &*world, report).await },
                 ));
         } else {
-            self.app.set_programmatic(None);
+            self.discovered(Err(NoList::NotOffered));
         }
     }
 
@@ -471,7 +511,7 @@ impl Reconciler {
             one.listed((!self.serving.contains_key(&key)).then_some(refusal))
         });
         let is_current = self.app.listens && self.app.asking.is_none();
-        let is_complete = self.app.programmatic.is_some() && is_current;
+        let is_complete = self.app.is_list_known && is_current;
         self.shared.is_complete.fetch_and(is_complete, Ordering::AcqRel);
         self.shared.listed.store(Arc::new(listed.collect()));
         self.shared.is_complete.store(is_complete, Ordering::Release);
@@ -480,6 +520,7 @@ impl Reconciler {
     /// Ends all subscriptions, and forgets the app: the next process that listens may be a different one.
     async fn stop_all(&mut self, grace: Duration) {
         self.app = App::default();
+        self.shared.set_discovery_failure(None);
         self.retry_timer = None;
         self.handovers.clear();
         for served in std::mem::take(&mut self.serving).into_values() {
@@ -513,16 +554,6 @@ async fn drive(leaving: &mut FuturesUnordered<BoxFuture<'static, Left>>) {
         report(left);
     }
     pending::<()>().await;
-}
-
-impl App {
-    /// Stores the result of discovery; `None` keeps the earlier subscriptions.
-    fn set_programmatic(&mut self, wanted: Option<Vec<Subscription>>) {
-        match wanted {
-            Some(wanted) => self.programmatic = Some(wanted.into_iter().map(Arc::new).collect()),
-            None => drop(self.programmatic.get_or_insert_default()),
-        }
-    }
 }
 
 /// Waits until a request has come through a gateway.

@@ -194,7 +194,7 @@ impl Subscriptions {
         .await;
     }
 
-    /// Whether events are delivered at `path`; `None` until the app has been asked for its subscriptions.
+    /// Whether events are delivered at `path`; `None` until the app's subscriptions are known.
     pub(crate) fn has_route(&self, path: &outrigger_server::FoldedPath) -> Option<bool> {
         if !*self.shared.is_exposed.borrow() {
             self.shared.is_exposed.send_replace(true);
@@ -203,6 +203,11 @@ impl Subscriptions {
             self.shared.is_complete.load(Ordering::Acquire).then(|| self.shared.listed.load())?;
         let mut rules = listed.iter().flat_map(|it| &it.rules).flat_map(|it| &it.rules);
         Some(rules.any(|it| !it.path.is_empty() && path.is(&it.path)))
+    }
+
+    /// Whether requests from a gateway are refused because the app's subscriptions are not known.
+    pub(crate) fn is_closed_to_gateway(&self) -> bool {
+        *self.shared.is_exposed.borrow() && !self.shared.is_complete.load(Ordering::Acquire)
     }
 
     /// Stops new deliveries until [`Subscriptions::resume`]. Deliveries in flight continue, and so do streams, which

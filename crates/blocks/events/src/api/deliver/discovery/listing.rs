@@ -31,6 +31,13 @@ pub(super) fn read(content: &[u8]) -> Result<Vec<Result<Subscription, String>>, 
     Ok(entries.iter().map(subscription).collect())
 }
 
+/// Whether a response that [`read`] has refused is about subscriptions, unlike the page that some apps return for every path.
+pub(super) fn is_meant_as_list(content: &[u8]) -> bool {
+    const MARK: &[u8] = b"pubsubname";
+    let is_page = content.trim_ascii_start().starts_with(b"<");
+    !is_page && content.windows(MARK.len()).any(|part| part.eq_ignore_ascii_case(MARK))
+}
+
 fn subscription(entry: &Value) -> Result<Subscription, String> {
     let entry = entry.as_object().ok_or("it is not an object")?;
     let required = |name: &str| {

@@ -4,6 +4,7 @@
 
 mod absence;
 mod counts;
+mod gateway;
 mod grpc;
 mod http;
 mod http_server;
