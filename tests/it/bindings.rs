@@ -178,3 +178,39 @@ fn python() -> Result<()> {
     node.assert_no_panic();
     Ok(())
 }
+
+#[test]
+fn a_login_in_a_url_is_sent_and_never_logged() -> Result<()> {
+    let other = App::start(|_| Reply::status(200))?;
+    let elsewhere = format!("http://127.0.0.1:{}/", other.port);
+    let service = App::start(move |_| Reply::status(302).with("location", &elsewhere))?;
+    let url = format!("http://ann:hunter2@127.0.0.1:{}", service.port);
+    let binding = component("web", "bindings.http", &format!("{{name: url, value: '{url}'}}"));
+    let endpoint = format!(
+        "apiVersion: dapr.io/v1alpha1\nkind: HTTPEndpoint\nmetadata: {{name: bank}}\nspec: {{baseUrl: '{url}'}}\n"
+    );
+    let node = Start::sidecar("calling")
+        .flag("--log-level", "debug")
+        .resource("a.yaml", &(binding + &endpoint))
+        .ready()?;
+    let sent = |app: &App| {
+        app.seen().pop().expect("it was called").header("authorization").map(str::to_owned)
+    };
+    node.post("/v1.0/bindings/web", &json!({ "operation": "get" }))?;
+    assert_eq!(sent(&service).as_deref(), Some("Basic YW5uOmh1bnRlcjI="));
+    assert_eq!(sent(&other), None);
+    let own = json!({ "operation": "get", "metadata": { "Authorization": "Bearer own" } });
+    node.post("/v1.0/bindings/web", &own)?;
+    assert_eq!(sent(&service).as_deref(), Some("Bearer own"));
+    node.get("/v1.0/invoke/bank/method/a")?;
+    assert_eq!(sent(&service).as_deref(), Some("Basic YW5uOmh1bnRlcjI="));
+
+    let refusal = node.get(&format!("/v1.0/invoke/{url}/method/by-url"))?.text();
+    let log =
+        eventually("the call in the log", || Some(node.log()).filter(|it| it.contains("by-url")));
+    let metrics = http::send(node.ports.metrics, "GET", "/metrics", &[], b"")?.text();
+    for text in [refusal, log, metrics] {
+        ensure!(!text.contains("hunter2"), "{text}");
+    }
+    Ok(())
+}

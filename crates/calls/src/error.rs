@@ -7,11 +7,11 @@ use crate::{
     BadPath, BoxError, Refusal,
     caller_limits::{RATE_LIMIT, RATE_LIMIT_POLICY},
     grpc::Code,
+    without_secrets,
 };
 use http::{HeaderName, HeaderValue};
 use outrigger_kernel::Kind;
 use outrigger_resilience::{Open, Quota};
-use percent_encoding::percent_decode_str;
 use std::{fmt, io, sync::Arc, time::Duration};
 
 /// Why a call got no response.
@@ -219,15 +219,6 @@ impl fmt::Display for Phase {
     }
 }
 
-/// `target` without the login and the query, if it is a URL. Errors are logged and stored.
-fn without_secrets(target: &str) -> String {
-    let decoded = percent_decode_str(target).decode_utf8_lossy();
-    let Some((scheme, rest)) = decoded.split_once(":/") else { return target.to_owned() };
-    let (login, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, rest)| ("/***@", rest));
-    let (rest, query) = rest.split_once('?').map_or((rest, ""), |(rest, _)| (rest, "?***"));
-    format!("{scheme}:/{login}{rest}{query}")
-}
-
 impl CallError {
     /// The error's kind, which says who has to act.
     #[must_use]
@@ -353,6 +344,7 @@ fn a_refused_url_is_quoted_without_its_secrets() {
         ("http://ann:hunter2@host/a?key=k", "http://***@host/a?***"),
         ("http%3A%2F%2Fann%3Ap%40ss%40host", "http://***@host"),
         ("http://host:port", "http://host:port"),
+        ("ann:hunter2@host", "***@host"),
         ("a%20b", "a%20b"),
     ] {
         let error = CallError::BadTarget { target: target.to_owned(), reason: "why" };

@@ -20,6 +20,7 @@
 //! | `http_client/polling.rs` | [`DeferredWaker`], [`LazyTimer`]: poll a connection without needless wake-ups and timers |
 //! | `outbound.rs`, `external.rs` | external services, and the instances they have |
 //! | `service_url.rs` | [`ServiceUrl`]: a client for external services that the runtime itself uses |
+//! | `url_login.rs` | the user and password in a URL: sent as a header, and kept out of messages |
 //! | `response_cache.rs` | HTTP response cache (RFC 9111) with single flight |
 //! | `fallback.rs` | the response for a call whose attempts have all failed |
 //! | `fault_injection.rs` | injected faults |
@@ -54,6 +55,7 @@ mod service_url;
 
 #[cfg(test)]
 mod tests;
+mod url_login;
 
 pub use app_health::{AppHealth, Health, Probe, ProbeSettings, http_probe};
 pub use body::{Body, BoxError};
@@ -89,6 +91,7 @@ pub use peers::{
 };
 pub use response_cache::{HttpCache, HttpCacheSettings};
 pub use service_url::ServiceUrl;
+pub use url_login::{split_login, without_secrets};
 
 /// The header that says why a request with an idempotency key was not handled.
 pub const IDEMPOTENCY: &str = "outrigger-idempotency";

@@ -1,41 +1,48 @@
 //! A client for a service that the runtime itself uses, such as an identity provider or a trace collector: one URL, and a
 //! response that is read whole.
 
-use crate::{Base, Body, BoxError, OutboundClient, Timeouts, body};
+use crate::{
+    Base, Body, BoxError, CallError, OutboundClient, Timeouts, body, split_login, without_secrets,
+};
 use bytes::Bytes;
-use http::{Request, Response, Uri, uri::PathAndQuery};
+use http::{HeaderValue, Request, Response, Uri, header::AUTHORIZATION, uri::PathAndQuery};
 use outrigger_kernel::{Deadline, World, within};
 use std::{fmt, time::Duration};
 
 /// The maximum size of a response body.
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The URL of a service. Unlike a [`Base`] it may end in a query.
+/// The URL of a service. Unlike a [`Base`] it may have a login and a query. Neither is displayed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ServiceUrl {
     text: String,
     path: PathAndQuery,
+    login: Option<HeaderValue>,
 }
 
 impl ServiceUrl {
-    /// Parses `http(s)://host[:port][/path][?query]`.
+    /// Parses `http(s)://[user:password@]host[:port][/path][?query]`.
     ///
     /// # Errors
     /// When `text` is not such a URL.
     pub fn parse(text: &str) -> Result<Self, BoxError> {
-        let invalid =
-            |reason: &dyn fmt::Display| format!("{text} is not a valid service URL: {reason}");
-        let uri: Uri = text.parse().map_err(|error| invalid(&error))?;
-        let url = Self {
-            text: text.to_owned(),
-            path: uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")),
+        let invalid = |reason: &dyn fmt::Display| {
+            format!("{} is not a valid service URL: {reason}", without_secrets(text))
         };
-        url.base().map_err(|error| invalid(&error))?;
+        let (text, login) = split_login(text);
+        let uri: Uri = text.parse().map_err(|error| invalid(&error))?;
+        let path = uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
+        let url = Self { text, path, login };
+        url.base().map_err(|error| match error {
+            // Its target can end in the middle of a password that has a slash.
+            CallError::BadTarget { reason, .. } => invalid(&reason),
+            other => invalid(&other),
+        })?;
         Ok(url)
     }
 
     /// Its scheme, host and port.
-    fn base(&self) -> Result<Base, crate::CallError> {
+    fn base(&self) -> Result<Base, CallError> {
         let rest = self.path.as_str();
         Base::parse(self.text.strip_suffix(rest).unwrap_or(&self.text))
     }
@@ -60,7 +67,7 @@ impl ServiceUrl {
         };
         let response = within(world, deadline, Box::pin(exchange)).await;
         let response = response.unwrap_or_else(|_| Err("it did not answer in time".into()));
-        response.map_err(|error| format!("{}: {error}", self.text).into())
+        response.map_err(|error| format!("{self}: {error}").into())
     }
 
     /// Sends `request`, and returns the response without waiting for its body.
@@ -74,25 +81,44 @@ impl ServiceUrl {
         deadline: Deadline,
     ) -> Result<Response<Body>, BoxError> {
         *request.uri_mut() = Uri::from(self.path.clone());
+        if let Some(login) = &self.login {
+            request.headers_mut().entry(AUTHORIZATION).or_insert_with(|| login.clone());
+        }
         Ok(client.send(&self.base()?, None, request, Timeouts::until(deadline)).await?)
     }
 }
 
 impl fmt::Display for ServiceUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        match self.text.split_once('?') {
+            Some((start, _)) => write!(f, "{start}?***"),
+            None => f.write_str(&self.text),
+        }
     }
 }
 
 impl fmt::Debug for ServiceUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ServiceUrl({})", self.text)
+        write!(f, "ServiceUrl({self})")
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::ServiceUrl;
+
+    #[test]
+    fn a_login_is_never_quoted() {
+        for text in [
+            "http://ann:hunter2@a/keys?key=hunter2",
+            "ftp://ann:hunter2@a",
+            "http://ann:hunter2/x@a",
+            "ann:hunter2@a",
+        ] {
+            let shown = format!("{:?}", ServiceUrl::parse(text));
+            assert!(!shown.contains("hunter2"), "{shown}");
+        }
+    }
 
     #[test]
     fn a_url_splits_into_base_and_path() {
@@ -104,7 +130,7 @@ mod tests {
             let url = ServiceUrl::parse(text).unwrap();
             assert_eq!((url.base().unwrap().as_str(), url.path.as_str()), (base, path));
         }
-        for bad in ["", "a.example/keys", "ftp://a/", "https://user@a/"] {
+        for bad in ["", "a.example/keys", "ftp://a/"] {
             assert!(ServiceUrl::parse(bad).is_err(), "{bad}");
         }
     }

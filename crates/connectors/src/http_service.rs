@@ -42,9 +42,7 @@ pub(crate) struct HttpService {
 
 impl HttpService {
     pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
-        let url = settings.required("url")?.to_owned();
-        let wanted = "a URL such as https://example.com/api";
-        address(&url).map_err(|error| settings.malformed("url", &format!("{wanted}: {error}")))?;
+        let url = checked_url(settings)?;
         let name = settings.text("securityTokenHeader").map(HeaderName::try_from).transpose();
         let name =
             name.map_err(|_| settings.malformed("securityTokenHeader", "a header's name"))?;
@@ -192,6 +190,18 @@ impl Output for HttpService {
     }
 }
 
+fn checked_url(settings: &Settings<'_>) -> Result<String, Issue> {
+    let url = settings.required("url")?;
+    let reason = match address(url) {
+        Ok(_) => return Ok(url.to_owned()),
+        // Its target can end in the middle of a password that has a slash.
+        Err(CallError::BadTarget { reason, .. }) => reason.to_owned(),
+        Err(other) => other.to_string(),
+    };
+    let wanted = "write a URL such as https://example.com/api, and percent-encode a password in it";
+    Err(settings.unusable("url", &format!("{reason}; {wanted}")))
+}
+
 fn method(operation: &str) -> Method {
     match operation {
         "create" => Method::POST,
@@ -242,6 +252,10 @@ fn redirect(response: &HttpResponse<Body>, base: &Base, target: &Uri) -> Option<
         format!("{root}{folder}/{location}")
     };
     let (next, target) = address(&url).ok()?;
+    // Only the same origin gets the login of `base`: another port is another service.
+    if next.as_str() == root {
+        return Some((base.clone(), target));
+    }
     let stays = next.host().eq_ignore_ascii_case(base.host());
     (stays && (next.https() || !base.https())).then_some((next, target))
 }
@@ -309,12 +323,13 @@ mod tests {
             ("http://a.example", "http://a.example", "/"),
             ("https://A.example:8443/x/?q=1#top", "https://a.example:8443", "/x/?q=1"),
             ("http://a?q=a b\u{e9}", "http://a", "/?q=a%20b%C3%A9"),
+            ("http://user:pass@a/", "http://a", "/"),
             ("http://a//b", "http://a", "//b"),
         ] {
             let (found, target) = address(url).unwrap();
             assert_eq!((found.as_str(), target.to_string().as_str()), (base, path), "{url}");
         }
-        for wrong in ["a.example", "ftp://a", "http://", "http://user:pass@a/"] {
+        for wrong in ["a.example", "ftp://a", "http://"] {
             assert!(address(wrong).is_err(), "{wrong}");
         }
         assert_eq!(canonical("content-type"), "Content-Type");

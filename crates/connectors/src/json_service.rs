@@ -25,7 +25,7 @@ pub(crate) struct JsonService {
 }
 
 impl JsonService {
-    /// Creates a client for `url` without connecting.
+    /// Creates a client for `url` without connecting. A login in `url` is sent unless a request has its own `Authorization`.
     ///
     /// # Errors
     /// If `url` is not a valid base URL.

@@ -113,8 +113,10 @@ impl Vault {
         let url = settings.text("vaultAddr").unwrap_or("https://127.0.0.1:8200");
         let mut service =
             JsonService::new(url, tls(settings)?, &context.world).map_err(|error| {
-                settings
-                    .malformed("vaultAddr", &format!("a URL such as https://vault:8200 ({error})"))
+                settings.unusable(
+                    "vaultAddr",
+                    &format!("{error}; write a URL such as https://vault:8200"),
+                )
             })?;
         // An agent or proxy with `require_request_header` answers only requests that have this.
         service.headers.insert("x-vault-request", HeaderValue::from_static("true"));

@@ -175,7 +175,14 @@ impl<'a> ParsedAddress<'a> {
         for scheme in ["http:/", "https:/"] {
             if let Some(rest) = strip_prefix_ignoring_case(&decoded, scheme) {
                 let rest = rest.trim_start_matches('/');
-                return Base::parse(&format!("{scheme}/{rest}")).map(Self::Url);
+                let url = format!("{scheme}/{rest}");
+                let base = Base::parse(&url)?;
+                // Responses are cached by the URL without its login, so one user could get another's.
+                if base.has_login() {
+                    let reason = "send the user and password in the header Authorization, or put them in an HTTPEndpoint";
+                    return Err(CallError::BadTarget { target: url, reason });
+                }
+                return Ok(Self::Url(base));
             }
         }
         if decoded.is_empty() {

@@ -83,6 +83,12 @@ impl Target {
             }
             Self::Url(base) => (base, None),
         };
+        if let Some(login) = &base.login {
+            request
+                .headers_mut()
+                .entry(http::header::AUTHORIZATION)
+                .or_insert_with(|| login.clone());
+        }
         if !base.path().is_empty() {
             let uri = &request.head.uri;
             let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -402,15 +408,19 @@ pub struct Base {
     port: u16,
     authority: HeaderValue,
     path_start: usize,
+    /// The user and password that the URL had, as the value of `Authorization`.
+    login: Option<HeaderValue>,
 }
 
 impl Base {
-    /// Parses `http(s)://host[:port][/path]`.
+    /// Parses `http(s)://[user:password@]host[:port][/path]`. A login is sent with each request that has no `Authorization`, and
+    /// is never shown.
     ///
     /// # Errors
-    /// [`CallError::BadTarget`] for anything else, such as a URL with a user name, query or fragment.
+    /// [`CallError::BadTarget`] for anything else, such as a URL with a query or fragment.
     pub fn parse(url: &str) -> Result<Self, CallError> {
         let bad = |reason| CallError::BadTarget { target: url.to_owned(), reason };
+        let (url, login) = crate::split_login(url);
         let uri: Uri = url.parse().map_err(|_| bad("it is not a URL"))?;
         let https = match uri.scheme_str() {
             Some("http") => false,
@@ -418,9 +428,6 @@ impl Base {
             _ => return Err(bad("only http and https URLs can be called")),
         };
         let authority = uri.authority().ok_or_else(|| bad("the URL has no host"))?;
-        if authority.as_str().contains('@') {
-            return Err(bad("a URL with a user name or password is not accepted"));
-        }
         if uri.query().is_some() || url.contains('#') {
             return Err(bad("the URL must end before the query"));
         }
@@ -448,10 +455,14 @@ impl Base {
         let value =
             HeaderValue::try_from(host_and_port).map_err(|_| bad("the host is not valid"))?;
         let path_start = root.len();
-        Ok(Self { text: root + path, https, host, port, authority: value, path_start })
+        Ok(Self { text: root + path, https, host, port, authority: value, path_start, login })
     }
 
-    /// The whole URL, in lower case up to the path, without a trailing slash.
+    pub(crate) fn has_login(&self) -> bool {
+        self.login.is_some()
+    }
+
+    /// The URL without its login, in lower case up to the path, without a trailing slash.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text

@@ -7,6 +7,7 @@ use super::{
     console::ConsoleSettings,
     data_dir,
 };
+use outrigger_calls::without_secrets;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::build_features::POSTGRES;
 use outrigger_coordination::nodes::{Detection, HeartbeatSettings};
@@ -142,7 +143,7 @@ pub fn authority_at(text: &str, origin: &str) -> Result<(String, u16), Failure> 
         fits.then(|| (host.to_owned(), port))
     });
     parts.ok_or_else(|| {
-        let what = format!("{text:?} is not a valid address of a certificate authority");
+        let what = format!("{:?} is not a valid address of a certificate authority", without_secrets(text));
         Failure::new("OUTR-0001", Exit::Usage, what)
             .at(origin)
             .help("give https://host:port of the runtime that has it (its --dapr-internal-grpc-port), or local")
@@ -244,7 +245,10 @@ impl StoreHost {
                 .help("give --store or --ephemeral"));
         }
         let unusable = || {
-            Failure::new("OUTR-0001", Exit::Usage, format!("{text:?} is not a store"))
+            // A connection string such as `host=db password=..` is not quoted at all.
+            let shown = without_secrets(text);
+            let shown = if shown.contains('=') { "(hidden)" } else { &shown };
+            Failure::new("OUTR-0001", Exit::Usage, format!("{shown:?} is not a store"))
                 .at(&origin)
                 .help("give outrigger://HOST:PORT, where PORT is the port for other hosts (50002 unless it was changed), or postgres://USER@HOST/DATABASE")
         };

@@ -18,7 +18,7 @@ use opentelemetry_sdk::{
     Resource,
     trace::{SpanData, SpanExporter as _, SpanLinks},
 };
-use outrigger_calls::{OutboundClient, ServiceUrl, body};
+use outrigger_calls::{OutboundClient, ServiceUrl, body, split_login, without_secrets};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::{TraceContext, World};
 use outrigger_server::trace::{self, AttributeValue, FinishedSpan, SpanStatus};
@@ -73,10 +73,15 @@ impl OtlpGrpc {
 }
 
 fn exporter(collector: &Collector, app: &str) -> Result<SpanExporter, Failure> {
+    let (endpoint, login) = split_login(&collector.endpoint);
+    let mut headers = headers(&collector.headers)?;
+    if let Some(login) = login {
+        headers.entry(header::AUTHORIZATION).or_insert(login);
+    }
     let mut builder = SpanExporter::builder()
         .with_tonic()
-        .with_endpoint(collector.endpoint.clone())
-        .with_metadata(MetadataMap::from_headers(headers(&collector.headers)?));
+        .with_endpoint(endpoint.clone())
+        .with_metadata(MetadataMap::from_headers(headers));
     if collector.endpoint.starts_with("https:") {
         // Without roots no certificate is trusted.
         builder = builder.with_tls_config(ClientTlsConfig::new().with_enabled_roots());
@@ -84,7 +89,10 @@ fn exporter(collector: &Collector, app: &str) -> Result<SpanExporter, Failure> {
     if let Some(timeout) = collector.timeout {
         builder = builder.with_timeout(timeout);
     }
-    let mut exporter = builder.build().map_err(unusable)?;
+    let mut exporter = builder.build().map_err(|error| {
+        // The library quotes an address that it cannot parse.
+        unusable(error.to_string().replace(&endpoint, &without_secrets(&endpoint)))
+    })?;
     exporter.set_resource(&resource(app));
     Ok(exporter)
 }

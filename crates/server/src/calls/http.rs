@@ -30,7 +30,7 @@ use outrigger_calls::{
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use serde_json::json;
-use std::{fmt, sync::Arc};
+use std::{borrow::Cow, fmt, sync::Arc};
 
 crate::routes! {
     /// Calls another app or an HTTP endpoint, with any method. Query, headers and body are passed on, and the response is
@@ -85,6 +85,18 @@ fn split_raw_path(path: &str) -> Option<(&str, &str)> {
     }
     let (address, method) = split_invocation(rest.trim_start_matches('/'))?;
     Some((address.trim_end_matches('/'), method))
+}
+
+/// The path of a request for logs, spans and metrics. That of a call by URL can have a password in it.
+pub(crate) fn shown_path(path: &str) -> Cow<'_, str> {
+    let has_login = |text: &str| text.contains('@') || text.contains("%40");
+    if has_login(path)
+        && let Some((address, _)) = split_raw_path(path)
+        && has_login(address)
+    {
+        return path.replacen(address, &outrigger_calls::without_secrets(address), 1).into();
+    }
+    path.into()
 }
 
 async fn by_header(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {

@@ -338,6 +338,7 @@ pub(crate) fn fault(address: &str, error: &CallError) -> Fault {
         (_, Kind::Exhausted) => &catalogue::DIRECT_INVOKE_OVERLOAD,
         _ => &catalogue::DIRECT_INVOKE,
     };
+    let address = outrigger_calls::without_secrets(address);
     let fault = Fault::new(entry, format!("failed to invoke {address}: {error}"));
     let effect = if error.nothing_sent() { Effect::Nothing } else { Effect::Unknown };
     let fault = fault.headers(error.advice()).with_effect(effect);

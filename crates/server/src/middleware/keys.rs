@@ -10,7 +10,7 @@ use jsonwebtoken::{
     Algorithm, AlgorithmFamily, DecodingKey, Header,
     jwk::{Jwk, PublicKeyUse},
 };
-use outrigger_calls::ServiceUrl;
+use outrigger_calls::{ServiceUrl, without_secrets};
 use outrigger_kernel::Mono;
 use serde::Deserialize;
 use serde_json::Value;
@@ -134,7 +134,8 @@ impl Keys {
         match fetched {
             Ok(keys) => CachedKeys { keys, fetched_at, unknown_key_at: None, failed: false },
             Err(reason) => {
-                tracing::warn!(issuer = self.issuer, reason, "keys cannot be fetched");
+                let issuer = without_secrets(&self.issuer);
+                tracing::warn!(issuer, reason, "keys cannot be fetched");
                 CachedKeys {
                     keys: before.keys.clone(),
                     fetched_at,

@@ -4,6 +4,7 @@
 
 use super::open_spans::OpenSpans;
 use crate::{
+    calls::http::shown_path,
     grpc::Call,
     host::Host,
     http::{Exchange, Reply},
@@ -49,12 +50,13 @@ pub(crate) fn http(
     let muted = matched.is_probe() && logging.omit_health_checks.unwrap_or_default();
     if !muted && is_enabled(host) {
         let by_route = logging.obfuscate_urls.unwrap_or_default();
+        let path = shown_path(x.path);
         event!(
             host,
             app_id = &*host.app_id,
             trace_id = %format_args!("{:032x}", x.trace.context.trace_id),
             %method,
-            path = if by_route { matched.template } else { x.path },
+            path = if by_route { matched.template } else { &*path },
             operation = matched.route.name,
             code = status.as_u16(),
             error,
@@ -72,7 +74,7 @@ pub(crate) fn http(
         vec![
             ("http.request.method", method.as_str().into()),
             ("http.route", matched.template.into()),
-            ("url.path", x.path.into()),
+            ("url.path", AttributeValue::Text(shown_path(x.path).into_owned())),
             ("http.response.status_code", AttributeValue::Number(status.as_u16().into())),
         ]
     });
