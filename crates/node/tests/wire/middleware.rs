@@ -177,3 +177,25 @@ async fn the_app_pipeline_adds_tokens_and_filters_calls() {
     let response = call_api(node.http, "/v1.0/invoke/compat/method/closed", "").await;
     assert_eq!((response.status, response.code()), (400, "ERR_MIDDLEWARE_REFUSED".to_owned()));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_without_expiry_is_refused_or_listed() {
+    const STATE: &str = "/v1.0/state/statestore/a";
+    let provider = Provider::start().await;
+    let node = Node::start(NodeOptions::default()).await;
+    let signer = Signer::new("first");
+    *provider.keys.lock().unwrap() = signer.public();
+    let issuer = provider.url("");
+    let expiring = signer.sign(&json!({ "iss": issuer, "aud": "shop", "exp": 4_000_000_000_u64 }));
+    let eternal = signer.sign(&json!({ "iss": issuer, "aud": "shop" }));
+    for (setting, status, problems) in [(Some(("requireExpiry", "true")), 401, 0), (None, 204, 1)] {
+        let mut settings = vec![("issuer", &*issuer), ("audience", "shop")];
+        settings.extend(setting);
+        let pipeline = build_pipeline(&node, "bearer", &settings).unwrap();
+        set_pipelines(&node, Some(Arc::clone(&pipeline)), None);
+        assert_eq!(call_api(node.http, STATE, &expiring).await.status, 204);
+        assert!(pipeline.problems("shop", "it").is_empty());
+        assert_eq!(call_api(node.http, STATE, &eternal).await.status, status);
+        assert_eq!(pipeline.problems("shop", "it").len(), problems);
+    }
+}

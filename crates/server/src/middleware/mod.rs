@@ -22,6 +22,7 @@ mod tests;
 use crate::{
     errors::{Fault, catalogue},
     names,
+    problems::ListedProblem,
 };
 use bearer::Bearer;
 pub use bearer::Claims;
@@ -31,7 +32,7 @@ use condition::RequestCondition;
 use http::{Response, StatusCode, request::Parts};
 use outrigger_calls::{Body, OutboundClient, RequestFilter};
 use outrigger_kernel::{BoxFuture, World};
-use outrigger_resources::spellings::nearest;
+use outrigger_resources::spellings::{self, nearest};
 use percent_encoding::percent_decode_str;
 use rate_limit::RateLimit;
 use router_alias::RouterAlias;
@@ -137,6 +138,16 @@ impl Middleware {
 }
 
 impl Pipeline {
+    /// What its handlers have noticed, as problems of `app`. `place` names the pipeline for the reader.
+    #[must_use]
+    pub fn problems(&self, app: &str, place: &str) -> Vec<ListedProblem> {
+        let problems = self.handlers.iter().filter_map(|(_, handler)| match handler {
+            Middleware::Bearer(bearer) => bearer.problem(app, place),
+            _ => None,
+        });
+        problems.collect()
+    }
+
     /// Runs every handler on the head of a request, in order. `client` identifies the caller.
     pub fn pass<'a>(
         &'a self,
@@ -204,6 +215,15 @@ impl<'a> HandlerSettings<'a> {
     fn required(self, names: &[&str]) -> Result<&'a str, String> {
         let found = names.iter().find_map(|name| self.text(name));
         found.ok_or_else(|| format!("it needs the entry {}", names.first().unwrap_or(&"")))
+    }
+
+    /// A switch that is off unless it is given. An empty one is refused, since an unfilled template must not turn a check off.
+    fn switch(self, name: &str) -> Result<bool, String> {
+        let text = self.text(name).unwrap_or_default();
+        if !self.0.keys().any(|given| given.eq_ignore_ascii_case(name)) {
+            return Ok(false);
+        }
+        spellings::switch(text).map_err(|_| format!("{name} needs true or false"))
     }
 
     fn pattern(self, name: &str) -> Result<Option<regex::Regex>, String> {

@@ -41,6 +41,16 @@ async fn invalid_handlers_are_reported() {
         ("opa", &[][..], "not served"),
         ("bearer", &[("issuer", "https://a.example")], "audience"),
         ("bearer", &[("issuer", "nowhere"), ("audience", "a")], "URL"),
+        (
+            "bearer",
+            &[("issuer", "https://a.example"), ("audience", "a"), ("requireExpiry", "")],
+            "true or false",
+        ),
+        (
+            "bearer",
+            &[("issuer", "https://a.example"), ("audience", "a"), ("requireExpiri", "true")],
+            "did you mean requireExpiry?",
+        ),
         ("ratelimit", &[("maxRequestsPerSecond", "0")], "above 0"),
         ("ratelimit", &[("maxRequestPerSecond", "2")], "did you mean maxRequestsPerSecond?"),
         ("routerchecker", &[("rule", "(")], "regular expression"),

@@ -37,7 +37,13 @@ pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
     let (mut problems, app) = (health::problems(host), host.storage_name());
     problems.extend(hanging::problems(host));
     problems.extend(reported(host).select(|problem| Some(problem.clone())));
-    for ((type_name, name), why) in &host.components.load().left_out {
+    let components = host.components.load();
+    for (place, pipeline) in
+        [("httpPipeline", &components.http_pipeline), ("appHttpPipeline", &components.app_pipeline)]
+    {
+        problems.extend(pipeline.iter().flat_map(|it| it.problems(&app, place)));
+    }
+    for ((type_name, name), why) in &components.left_out {
         let what = format!("the component {name} ({type_name}) is left out");
         let problem = ListedProblem::new(Severity::Warning, "component-left-out", &app, what);
         problems.push(problem.cause(why).next("outrigger doctor").about("target", name));
