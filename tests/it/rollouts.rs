@@ -228,3 +228,25 @@ fn the_instances_of_a_version_are_called_in_turn() -> Result<()> {
     assert!((0..3).all(|at| after[at] - before[at] >= 7), "{before:?} {after:?}");
     Ok(())
 }
+
+#[test]
+fn an_slo_of_an_unknown_app_guards_no_rollout() -> Result<()> {
+    let shop = App::start(|_| Reply::status(404))?;
+    let node = Start::sidecar("shop")
+        .app_port(shop.port)
+        .flag("--app-version", "v1")
+        .components()
+        .ready()?;
+    let start_with_slo_of = |app: &str| {
+        let slo = json!({ "calls": { "app": app }, "target": "99%" }).to_string();
+        node.send("PUT", "/v1.0-alpha1/slos/sales", &[], slo.as_bytes()).unwrap();
+        let plan = json!({ "version": "v2", "steps": "5%:10m", "slo": "sales" });
+        node.post("/v1.0-alpha1/rollouts/shop", &plan).unwrap()
+    };
+    eventually("the refusal", || {
+        start_with_slo_of("shpo").text().contains("did you mean shop?").then_some(())
+    });
+    assert!(node.get("/v1.0-alpha1/problems")?.text().contains("slo-unknown-app"));
+    assert_eq!(start_with_slo_of("shop").status, 200);
+    Ok(())
+}

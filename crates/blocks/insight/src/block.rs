@@ -6,7 +6,7 @@ use crate::{
     command::Command,
     failing, metrics,
     recorder::Recorder,
-    slo::{alerts, status::Slos},
+    slo::{alerts, known_apps::KnownApps, status::Slos},
 };
 use futures_util::future::join;
 use outrigger_command::CommandSet;
@@ -155,7 +155,10 @@ impl Block for InsightBlock {
         Box::pin(async move {
             let Ok(insight) = Insight::of(host) else { return Ok(Vec::new()) };
             let mut found = failing::problems(&insight.recorder.space, apps).await?;
-            let alerts = statuses(host, apps).await?.into_iter().flat_map(problems);
+            let slos = statuses(host, apps).await?;
+            let known = KnownApps::gather(host, &insight.slos).await;
+            found.extend(most_urgent(slos.iter().filter_map(|slo| known.problem(slo)).collect()));
+            let alerts = slos.into_iter().flat_map(problems);
             found.extend(most_urgent(alerts.collect()));
             Ok(found)
         })

@@ -5,6 +5,7 @@ use crate::slo::alerts;
 use crate::{
     block::Insight,
     slo::{
+        known_apps::KnownApps,
         objective::Objective,
         status::{SLOS_MAX, objectives},
     },
@@ -250,13 +251,26 @@ pub fn page_of<'a>(
     name: &'a str,
 ) -> BoxFuture<'a, Result<Option<String>, Fault>> {
     Box::pin(async move {
-        let all = Insight::of(host)?.slos.evaluate(Some(host)).await;
-        let all = all.map_err(|fault| Fault::new(&codes::INSIGHT_STORE, fault.to_string()))?;
-        let status = all
-            .into_iter()
-            .find(|it| it.status.name == name)
-            .ok_or_else(|| not_found(name))?
-            .status;
+        let status = status_of(host, name).await?;
         Ok(status.alert.filter(|it| it.severity == "page").map(|it| it.reason))
     })
+}
+
+/// Which app of the SLO `name` does not exist, if any, as a sentence with the nearest match.
+pub fn unknown_app_of<'a>(
+    host: &'a Arc<outrigger_server::Host>,
+    name: &'a str,
+) -> BoxFuture<'a, Result<Option<String>, Fault>> {
+    Box::pin(async move {
+        let status = status_of(host, name).await?;
+        let slos = &Insight::of(host)?.slos;
+        let known = KnownApps::gather(host, slos).await;
+        Ok(known.problem(&status).map(|it| format!("{}: {}", it.what, it.cause)))
+    })
+}
+
+async fn status_of(host: &Arc<outrigger_server::Host>, name: &str) -> Result<SloStatus, Fault> {
+    let all = Insight::of(host)?.slos.evaluate(Some(host)).await;
+    let all = all.map_err(|fault| Fault::new(&codes::INSIGHT_STORE, fault.to_string()))?;
+    all.into_iter().map(|it| it.status).find(|it| it.name == name).ok_or_else(|| not_found(name))
 }

@@ -2,7 +2,10 @@
 
 use crate::{
     api::slos::{DeleteSlo, GetSlo, ListSlos, SetSlo, SloSpec, SloStatus},
-    slo::objective::Objective,
+    slo::{
+        document::{is_meant_as_slo, slip},
+        objective::Objective,
+    },
 };
 use outrigger_command::{
     Context, Outcome,
@@ -90,9 +93,7 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
             .at(&issue.origin)
             .help(issue.remedy));
     }
-    let is_slo = |document: &&Manifest| {
-        document.to_json()["kind"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("SLO"))
-    };
+    let is_slo = |document: &&Manifest| is_meant_as_slo(&document.to_json());
     let slos = documents.iter().filter(is_slo).map(|document| {
         let wrong = |why: String| {
             Failure::new("OUTR-0001", Exit::Usage, "an SLO cannot be used")
@@ -100,6 +101,9 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
                 .why(why)
         };
         let mut json = document.to_json();
+        if let Some(why) = slip(&json) {
+ return Err(wrong(why));
+}
         let name = json["metadata"]["name"]
             .as_str()
             .ok_or_else(|| wrong("metadata.name is missing, or is not text".to_owned()))?

@@ -16,7 +16,11 @@ use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, Level, Snapshot, Space, StoreFault, TransactError};
 use outrigger_server::{Host, clock::rfc3339, observation::EdgeKind};
 use outrigger_work::Scan;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::Mutex;
 
 /// The most SLOs of a store.
@@ -37,6 +41,8 @@ struct Cache {
     intervals: BTreeMap<(Resolution, u64), (u64, Vec<Tally>)>,
     /// The last failure of each objective, and when it happened.
     failures: Vec<Option<(u64, SloFailure)>>,
+    /// The apps that have done something or were called, in the intervals that were read.
+    apps: BTreeSet<String>,
 }
 
 /// An SLO with its status.
@@ -94,6 +100,11 @@ impl Slos {
         Ok(deleting.await.map_err(TransactError::into_error)?.0)
     }
 
+    /// The apps and endpoints in the counts that evaluations have read.
+    pub(crate) async fn counted_apps(&self) -> BTreeSet<String> {
+        self.cache.lock().await.apps.clone()
+    }
+
     /// Every SLO with its status now. `host` tells which events are overdue.
     pub(crate) async fn evaluate(
         &self,
@@ -149,11 +160,7 @@ impl Cache {
         objectives: Vec<Objective>,
     ) -> Result<(), StoreFault> {
         if self.objectives != objectives {
-            *self = Self {
-                failures: vec![None; objectives.len()],
-                objectives,
-                intervals: BTreeMap::new(),
-            };
+            *self = Self { failures: vec![None; objectives.len()], objectives, ..Self::default() };
         }
         for step in [HOURS, MINUTES] {
             let intervals = history::intervals(snapshot, step).await?;
@@ -178,7 +185,17 @@ impl Cache {
         Ok(())
     }
 
+    fn note_app(&mut self, app: &str) {
+        if !self.apps.contains(app) {
+            self.apps.insert(app.to_owned());
+        }
+    }
+
     fn add(&mut self, tallies: &mut [Tally], app: &str, edge: &Edge) {
+        self.note_app(app);
+        if edge.kind() == EdgeKind::Call && edge.counts.unresolved < edge.counts.total() {
+            self.note_app(&edge.target);
+        }
         for ((objective, sum), known) in self.objectives.iter().zip(tallies).zip(&mut self.failures)
         {
             let Some(tally) = objective.tally(app, edge) else { continue };

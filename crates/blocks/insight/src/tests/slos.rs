@@ -298,3 +298,14 @@ fn the_default_type_stands_for_events_without_their_own() {
     let watches = |name| objective.watches("shop", EdgeKind::Delivery, "bus/paid", name);
     assert_eq!(["", "paid"].map(watches), [true, false]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn apps_that_do_not_run_are_known_from_the_counts() {
+    let space = space();
+    let slos = slos(&space).await;
+    let mut missed = edge(EdgeKind::Call, "tll", "POST /pay", 0, 1);
+    missed.counts.unresolved = 1;
+    store(&space, vec![edge(EdgeKind::Call, "till", "POST /pay", 1, 0), missed]).await;
+    status(&slos).await;
+    assert_eq!(Vec::from_iter(slos.counted_apps().await), ["shop", "till"]);
+}

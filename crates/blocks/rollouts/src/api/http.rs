@@ -95,6 +95,12 @@ fn steps(text: &str) -> Result<Vec<Step>, Fault> {
         })?;
         let percent =
             spellings::percent(share.trim()).map_err(|why| malformed(&why.to_string()))?;
+        // It may be meant as a fraction of 1, which is a hundred times as much.
+        if percent > 0.0 && percent < 1.0 && !share.contains('%') {
+            return Err(malformed(&format!(
+                "the share of the step {it:.40?} needs a percent sign: write 5% for a twentieth, or {percent}% if so little is meant"
+            )));
+        }
         Ok(Step {
             percent,
             duration_ms: (time.trim() != "manual").then(|| millis(time)).transpose()?,
@@ -217,8 +223,10 @@ async fn start(
     old.remove(&plan.version);
     let is_deployed = ready.remove(&plan.version);
     let mut page = None;
+    let mut unknown_app = None;
     if let Some(slo) = &plan.slo {
         page = Box::pin(outrigger_insight::api::slos::page_of(x.host, slo)).await?;
+        unknown_app = outrigger_insight::api::slos::unknown_app_of(x.host, slo).await?;
     }
     change(x, &app, |found, now| match found.map(|(it, _)| it) {
         Some(it)
@@ -251,6 +259,7 @@ async fn start(
             "no instance of {} with another version than {} is running: start the old version, or deploy a first one without a rollout; an app of another namespace is named as ID.NAMESPACE",
             app.1, plan.version
         ))),
+        _ if let Some(why) = &unknown_app => Err(malformed(why)),
         _ if let Some(page) = &page => {
             Err(conflict(format!("the SLO {} pages already: {page}; see outrigger slo show", plan.slo())))
         }
@@ -352,4 +361,15 @@ async fn forget(x: &Exchange<'_>, request: Request<'_, ForgetRollout>) -> Result
     is_deleted
         .then_some(Empty)
         .ok_or_else(|| Fault::new(&codes::CONFLICT, "the rollout is running: abort it first"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::steps;
+
+    #[test]
+    fn a_share_below_one_needs_its_percent_sign() {
+        assert!(steps("0.05:10m").unwrap_err().message().contains("0.05%"));
+        assert_eq!(steps("0:manual,0.05%:10m,1:1m,2.5:1m").unwrap().len(), 4);
+    }
 }
