@@ -3,6 +3,7 @@
 use crate::{
     files::{At, Files},
     schemas::{Id, Importer, Schemas, list},
+    typos,
 };
 use serde_json::Value;
 use std::{collections::BTreeSet, path::Path};
@@ -74,13 +75,14 @@ pub(crate) fn template(text: &str) -> (Vec<&str>, Vec<&str>) {
     (texts, names)
 }
 
-/// Reads the document at `path` and adds its schemas to `schemas`. Without `is_whole` it reads only what a request must meet.
+/// Reads the document at `path` and adds its schemas to `schemas`. Without `is_whole` it reads only what a request must meet,
+/// and refuses misspelt keywords there. A comparison takes them, as its old version may be the one with the typo.
 pub(crate) fn read(
+    files: &Files,
     path: &Path,
     schemas: &mut Schemas,
     is_whole: bool,
 ) -> Result<Vec<Operation>, String> {
-    let files = Files::default();
     let root = files.open(path)?;
     let named = |error: String| format!("{}: {error}", path.display());
     let version = root.value["openapi"].to_string();
@@ -90,7 +92,7 @@ pub(crate) fn read(
     } else if !matches!(version[..], ["3", "0" | "1"]) {
         return Err(named("its field `openapi` does not say 3.0 or 3.1".into()));
     }
-    let importer = Importer::new(schemas, version[1] == "0");
+    let importer = Importer::new(schemas, version[1] == "0", !is_whole);
     let mut reader = Reader { root, importer, is_whole, entries: 0, name: String::new() };
     let paths = root.get("paths").members().filter(|it| !it.0.starts_with("x-"));
     let webhooks = root.get("webhooks").members().filter(|_| is_whole);
@@ -127,6 +129,10 @@ impl<'a> Reader<'a> {
         at.resolved()
     }
 
+    fn check_spelling(&self, at: At<'a>, keywords: &str) -> Result<(), String> {
+        if self.is_whole { Ok(()) } else { typos::check(at.value, keywords) }
+    }
+
     fn operation(
         &mut self,
         path: &str,
@@ -135,6 +141,8 @@ impl<'a> Reader<'a> {
         is_webhook: bool,
     ) -> Result<Operation, String> {
         let at = self.entry(item.get(method))?;
+        self.check_spelling(item, typos::OF_OPERATION)?;
+        self.check_spelling(at, typos::OF_OPERATION)?;
         let mut request = self.message(at.get("requestBody"))?;
         for parameter in item.get("parameters").items().chain(at.get("parameters").items()) {
             let parameter = self.entry(parameter)?;
@@ -184,8 +192,10 @@ impl<'a> Reader<'a> {
     }
 
     fn content(&mut self, at: At<'a>) -> Result<Content, String> {
+        self.check_spelling(at, typos::OF_INPUT)?;
         let media = at.get("content").members().map(|(media, at)| {
             let (media, at) = (media.to_lowercase(), self.entry(at)?);
+            self.check_spelling(at, typos::OF_INPUT)?;
             let is_read = self.is_whole || crate::media::is_json(&media) || media.contains('*');
             Ok((media, is_read.then(|| self.schema(at)).flatten()))
         });

@@ -3,7 +3,8 @@
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -19,27 +20,55 @@ const HOPS_MAX: usize = 32;
 /// The files that were read so far.
 #[derive(Default)]
 pub(crate) struct Files {
-    trees: boxcar::Vec<(PathBuf, Value)>,
+    trees: boxcar::Vec<File>,
+    names: RefCell<BTreeSet<PathBuf>>,
     bytes: Cell<u64>,
+}
+
+struct File {
+    /// Its canonical path, from which its references start.
+    real: PathBuf,
+    /// The path by which it was first named.
+    name: PathBuf,
+    tree: Value,
 }
 
 /// A value, and the file that its references start from.
 #[derive(Clone, Copy)]
 pub(crate) struct At<'a> {
     files: &'a Files,
-    file: &'a (PathBuf, Value),
+    file: &'a File,
     pub(crate) value: &'a Value,
 }
 
 impl Files {
     pub(crate) fn open(&self, path: &Path) -> Result<At<'_>, String> {
-        let named = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-        let path = path.canonicalize().map_err(|error| named(&error))?;
-        let index = match self.trees.iter().find(|(_, file)| file.0.as_os_str() == path) {
+        self.open_as(path, path)
+    }
+
+    /// The paths by which files were named.
+    pub(crate) fn into_names(self) -> Vec<PathBuf> {
+        self.names.into_inner().into_iter().collect()
+    }
+
+    /// Opens `path`, and records it as `name`, which is the way to it with all links kept.
+    fn open_as(&self, path: &Path, name: &Path) -> Result<At<'_>, String> {
+        let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+        let real = path.canonicalize().map_err(|error| failed(&error))?;
+        // A link to a single file has none of that file's neighbours beside it.
+        let leads_there = name == path || name.canonicalize().is_ok_and(|it| it == real);
+        let name = if leads_there { name } else { path };
+        self.names.borrow_mut().insert(name.to_owned());
+        let known = self.trees.iter().find(|(_, file)| file.real.as_os_str() == real);
+        let index = match known {
             Some((index, _)) => index,
-            None => self.trees.push((path.clone(), self.read(&path).map_err(|it| named(&it))?)),
+            None => {
+                let tree = self.read(&real).map_err(|it| failed(&it))?;
+                self.trees.push(File { real, name: name.to_owned(), tree })
+            }
         };
-        Ok(At { files: self, file: &self.trees[index], value: &self.trees[index].1 })
+        let file = &self.trees[index];
+        Ok(At { files: self, file, value: &file.tree })
     }
 
     fn read(&self, path: &Path) -> Result<Value, Box<dyn std::error::Error>> {
@@ -102,11 +131,12 @@ impl<'a> At<'a> {
         let (file, pointer) = reference.split_once('#').unwrap_or((reference, ""));
         let [file, pointer] = [file, pointer].map(|it| percent_decode_str(it).decode_utf8_lossy());
         let root = if file.is_empty() {
-            Self { value: &self.file.1, ..self }
+            Self { value: &self.file.tree, ..self }
         } else if file.contains(':') || file.starts_with(['/', '\\']) {
             return Err(format!("$ref {reference} is not a relative path; nothing is fetched"));
         } else {
-            self.files.open(&self.file.0.with_file_name(&*file))?
+            let name = self.file.name.with_file_name(&*file);
+            self.files.open_as(&self.file.real.with_file_name(&*file), &name)?
         };
         let missing = || format!("$ref {reference} is not a JSON pointer to anything");
         Ok(Self { value: root.value.pointer(&pointer).ok_or_else(missing)?, ..root })

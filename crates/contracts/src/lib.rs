@@ -10,6 +10,7 @@ mod document;
 mod files;
 mod media;
 mod schemas;
+mod typos;
 
 pub use check::{BodyRule, Contract, Violation};
 pub use diff::{Change, Verdict, diff};

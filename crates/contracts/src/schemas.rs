@@ -1,6 +1,6 @@
 //! The schemas of documents, rewritten as JSON Schema 2020-12 in one table, so that no other module knows of versions or files.
 
-use crate::files::At;
+use crate::{files::At, typos};
 use serde_json::{Map, Value, json};
 use std::{collections::HashMap, ptr};
 
@@ -31,13 +31,14 @@ pub(crate) struct Schemas {
 pub(crate) struct Importer<'a> {
     schemas: &'a mut Schemas,
     is_3_0: bool,
+    refuses_typos: bool,
     known: HashMap<*const Value, Id>,
     queue: Vec<(Id, At<'a>)>,
 }
 
 impl<'a> Importer<'a> {
-    pub(crate) fn new(schemas: &'a mut Schemas, is_3_0: bool) -> Self {
-        Self { schemas, is_3_0, known: HashMap::new(), queue: Vec::new() }
+    pub(crate) fn new(schemas: &'a mut Schemas, is_3_0: bool, refuses_typos: bool) -> Self {
+        Self { schemas, is_3_0, refuses_typos, known: HashMap::new(), queue: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, schema: At<'a>, name: &str) -> Id {
@@ -77,6 +78,9 @@ impl<'a> Importer<'a> {
             if self.is_3_0 {
                 return Ok(out.into());
             }
+        }
+        if self.refuses_typos {
+            typos::check(schema.value, typos::OF_SCHEMA)?;
         }
         for (keyword, at) in schema.members() {
             let is_in = |list: &str| list.split(' ').any(|one| one == keyword);

@@ -54,7 +54,15 @@ pub(crate) fn compile(proto: &Path) -> Result<(FileDescriptor, Vec<PathBuf>), St
     {
         drop(compiler.open_file(name));
     }
-    let files = compiler.files().filter_map(|file| folders.find(file.name())).collect();
+    let named = Folders(std::path::absolute(proto).map_err(|error| failed(&error))?);
+    let as_named = |import: &str| {
+        if import == name {
+            return Some(named.0.clone());
+        }
+        let read = folders.find(import)?;
+        Some(named.way_to(&read, import).unwrap_or(read))
+    };
+    let files = compiler.files().filter_map(|file| as_named(file.name())).collect();
     let pool = compiler.descriptor_pool();
     // The entry of a `map<..>` has no line. One that is written by hand can be malformed, on which the libraries panic.
     for entry in pool.all_messages().filter(MessageDescriptor::is_map_entry) {
@@ -79,6 +87,13 @@ struct Folders(PathBuf);
 impl Folders {
     fn find(&self, name: &str) -> Option<PathBuf> {
         self.0.ancestors().skip(1).map(|folder| folder.join(name)).find(|path| path.is_file())
+    }
+
+    /// The path of `name` in one of these folders that leads to the same file as `read`.
+    fn way_to(&self, read: &Path, name: &str) -> Option<PathBuf> {
+        let real = fs::canonicalize(read).ok()?;
+        let mut paths = self.0.ancestors().skip(1).map(|folder| folder.join(name));
+        paths.find(|path| fs::canonicalize(path).is_ok_and(|it| it == real))
     }
 }
 

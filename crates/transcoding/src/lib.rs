@@ -60,7 +60,7 @@ impl Transcoder {
         Self { message_max: bytes as usize, ..self }
     }
 
-    /// The files that were read, as absolute paths. Those that are built in are not among them.
+    /// The files that were read, as absolute paths with their links kept. Those that are built in are not among them.
     pub fn files(&self) -> &[PathBuf] {
         &self.files
     }

@@ -260,3 +260,16 @@ fn errors_at_load_name_file_and_line() {
             .contains("gone.proto: there is no such file")
     );
 }
+
+#[test]
+fn files_keep_their_links_in_a_path_that_climbs() {
+    let folder = TempDir::new().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    let main = "syntax = 'proto3'; import 'near.proto'; service S { rpc M(Near) returns (Near); }";
+    fs::create_dir(path("v1")).unwrap();
+    fs::write(path("v1/shop.proto"), main).unwrap();
+    fs::write(path("v1/near.proto"), "message Near {}").unwrap();
+    std::os::unix::fs::symlink("v1", path("current")).unwrap();
+    let named = [path("v1/../current/near.proto"), path("v1/../current/shop.proto")];
+    assert_eq!(Transcoder::load(&named[1]).unwrap().files(), named);
+}

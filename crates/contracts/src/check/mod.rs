@@ -10,16 +10,21 @@ pub use body::BodyRule;
 use crate::{
     bounded,
     document::{self, Operation},
+    files::Files,
     schemas::Schemas,
 };
 use http::{HeaderMap, Method, StatusCode};
-use std::{fmt, path::Path};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+};
 
 /// What an OpenAPI document asks of requests.
 pub struct Contract {
     operations: Vec<Operation>,
     routes: routes::Routes,
     values: values::Values,
+    files: Vec<PathBuf>,
 }
 
 /// Why a request does not meet a [`Contract`].
@@ -42,10 +47,22 @@ impl Contract {
     /// The file, and what is wrong with it.
     pub fn load(path: &Path) -> Result<Self, String> {
         let mut schemas = Schemas::default();
-        let operations = document::read(path, &mut schemas, false)?;
+        let files = Files::default();
+        let operations = document::read(&files, path, &mut schemas, false)?;
         let values =
             values::Values::new(schemas).map_err(|it| format!("{}: {it}", path.display()))?;
-        Ok(Self { routes: routes::Routes::new(&operations), operations, values })
+        Ok(Self {
+            routes: routes::Routes::new(&operations),
+            operations,
+            values,
+            files: files.into_names(),
+        })
+    }
+
+    /// The files that were read, by the paths that named them. Links are kept, as a mounted ConfigMap changes by them.
+    #[must_use]
+    pub fn files(&self) -> &[PathBuf] {
+        &self.files
     }
 
     /// Checks all of a request but its body. `path` and `query`, which is without its `?`, are still percent-encoded.

@@ -10,6 +10,7 @@ mod keywords;
 use crate::{
     bounded,
     document::{self, Message, Operation, Parameter, template},
+    files::Files,
     media,
     schemas::{Id, Schemas},
 };
@@ -46,8 +47,8 @@ pub enum Verdict {
 /// A document cannot be read, or the two are too large to compare.
 pub fn diff(old: &Path, new: &Path) -> Result<Vec<Change>, String> {
     let mut schemas = Schemas::default();
-    let old = document::read(old, &mut schemas, true)?;
-    let new = document::read(new, &mut schemas, true)?;
+    let old = document::read(&Files::default(), old, &mut schemas, true)?;
+    let new = document::read(&Files::default(), new, &mut schemas, true)?;
     let key = |it: &Operation| (it.is_webhook, it.method.clone(), template(&it.path).0.join("{}"));
     let mut successors = HashMap::<_, Vec<_>>::new();
     new.iter().for_each(|it| successors.entry(key(it)).or_default().push(it));

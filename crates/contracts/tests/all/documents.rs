@@ -15,6 +15,46 @@ fn files_refer_to_each_other() {
     assert_eq!(answer(&contract, POST, "[[], [1]]"), "400 body[1][0]");
 }
 
+#[test]
+fn files_are_listed_with_their_links_kept() {
+    let api = taking("3.1.0", "A: {$ref: order.yaml}");
+    let folder = folder(&[("v1/api.yaml", &api), ("v1/order.yaml", "type: object")]);
+    let path = |name: &str| folder.path().join(name);
+    std::os::unix::fs::symlink("v1/api.yaml", path("api.yaml")).unwrap();
+    let files = || Contract::load(&path("api.yaml")).unwrap().files().to_vec();
+    assert!(files().iter().any(|it| it.ends_with("v1/order.yaml")));
+    std::os::unix::fs::symlink("v1/order.yaml", path("order.yaml")).unwrap();
+    assert_eq!(files(), [path("api.yaml"), path("order.yaml")]);
+}
+
+#[test]
+fn a_misspelt_constraint_is_refused() {
+    for (slip, meant) in [
+        ("maximun: 5", "maximum"),
+        ("max_length: 5", "maxLength"),
+        ("minLenght: 5", "minLength"),
+        ("require: [a]", "required"),
+        ("items: {enums: [a]}", "enum"),
+        ("ref: '#/s/B'", "$ref"),
+    ] {
+        let folder = folder(&[("api.yaml", &taking("3.1.0", &format!("A: {{{slip}}}")))]);
+        let path = folder.path().join("api.yaml");
+        let error = Contract::load(&path).unwrap_err();
+        assert!(error.contains(&format!("write {meant},")), "{error}");
+        assert_eq!(diff(&path, &path).unwrap(), []);
+    }
+    let parameter =
+        "openapi: 3.1.0\npaths: {/: {get: {parameters: [{in: query, name: a, requird: true}]}}}";
+    assert!(load(parameter).unwrap_err().contains("write required,"));
+}
+
+#[test]
+fn harmless_unknown_keywords_load() {
+    let schema = "A: {x-maximum: 1, id: a, note: b, cost: 1, readonly: true, descripton: c, $type: d, \
+        Required: true, example: {maximun: 1}, properties: {maximun: {type: string, types: [a]}}}";
+    load(&taking("3.1.0", schema)).unwrap();
+}
+
 /// `length` schemas, each of which has `link` with a reference to the next in place of `@`.
 fn chain(length: usize, link: &str) -> String {
     let link = |to| link.replace('@', &format!("{{$ref: '#/s/{to}'}}"));
