@@ -73,8 +73,9 @@ impl AppSettings {
     /// configured port.
     ///
     /// # Errors
-    /// When a value is out of range; the failure names where it was set.
+    /// When a value is out of range, or the variable of a secret is misspelt; the failure names where it was set.
     pub fn read(layers: &Layers, id: &str, called: bool) -> Result<Self, Failure> {
+        layers.check_secrets()?;
         let paths = |key| layers.list(key).into_iter().map(PathBuf::from).collect();
         let channel = called || layers.port("app.port").is_some();
         Ok(Self {

@@ -14,6 +14,7 @@ pub mod data_dir;
 pub mod flags;
 pub mod node;
 mod scalar;
+pub(crate) mod secrets;
 mod sources;
 
 use app::Port;
@@ -64,7 +65,11 @@ pub struct Entry {
 
 /// Raw values by key, stronger layers over weaker ones, and the defaults of the catalogue under all of them.
 #[derive(Clone, Debug, Default)]
-pub struct Layers(BTreeMap<&'static str, Entry>);
+pub struct Layers {
+    entries: BTreeMap<&'static str, Entry>,
+    /// Misspelt variables of secrets. They are judged once all layers are there, as a later one may set the secret.
+    typos: Vec<secrets::NearMiss>,
+}
 
 impl Layers {
     /// Validates `values` and sets `setting` to them, replacing an earlier value.
@@ -78,6 +83,15 @@ impl Layers {
         origin: Origin,
     ) -> Result<(), Failure> {
         for value in &mut values {
+            if setting.secret && matches!(origin, Origin::Flag(_)) && value.trim().is_empty() {
+                return Err(Failure::new(
+                    "OUTR-0001",
+                    Exit::Usage,
+                    format!("--{} is empty", setting.flag),
+                )
+                .at(&origin)
+                .help("give it a value, or leave the flag out; a shell variable may be unset"));
+            }
             setting
                 .check(value)
                 .map_err(|reason| invalid_value(setting, value, &origin, &reason))?;
@@ -85,14 +99,20 @@ impl Layers {
                 word.clone_into(value);
             }
         }
-        self.0.insert(setting.key, Entry { values, origin });
+        self.entries.insert(setting.key, Entry { values, origin });
         Ok(())
+    }
+
+    /// Refuses a secret that is not set because its variable is misspelt.
+    fn check_secrets(&self) -> Result<(), Failure> {
+        let lost = self.typos.iter().find(|typo| !self.is_set(typo.setting.key));
+        lost.map_or(Ok(()), |typo| Err(typo.refusal()))
     }
 
     /// Removes the values of `keys` that flags have set; returns the names of those flags.
     pub fn drop_flags(&mut self, keys: &[&str]) -> Vec<String> {
         let mut dropped = Vec::new();
-        self.0.retain(|key, entry| match &entry.origin {
+        self.entries.retain(|key, entry| match &entry.origin {
             Origin::Flag(flag) if keys.contains(key) => {
                 dropped.push(flag.clone());
                 false
@@ -111,7 +131,7 @@ impl Layers {
             ("metrics.listen-address", &[EVERYWHERE]),
             ("peer.listen-address", &[EVERYWHERE]),
         ] {
-            self.0.entry(key).or_insert_with(|| Entry {
+            self.entries.entry(key).or_insert_with(|| Entry {
                 values: values.iter().map(|value| (*value).to_owned()).collect(),
                 origin: Origin::Program("daprd"),
             });
@@ -120,23 +140,23 @@ impl Layers {
 
     /// The value and source of `key`, if it was set.
     pub fn entry(&self, key: &str) -> Option<&Entry> {
-        self.0.get(key)
+        self.entries.get(key)
     }
 
     /// Whether `key` was set explicitly.
     pub fn is_set(&self, key: &str) -> bool {
-        self.0.contains_key(key)
+        self.entries.contains_key(key)
     }
 
     /// Settings that were set and have no effect in this build.
     pub fn without_effect(&self) -> Vec<(&'static Setting, &Entry)> {
         let rows = CATALOGUE.iter().filter(|setting| setting.inert);
-        rows.filter_map(|setting| Some((setting, self.0.get(setting.key)?))).collect()
+        rows.filter_map(|setting| Some((setting, self.entries.get(setting.key)?))).collect()
     }
 
     /// The text of `key`; empty counts as unset.
     pub fn text(&self, key: &str) -> Option<&str> {
-        let given = self.0.get(key).and_then(|entry| entry.values.last());
+        let given = self.entries.get(key).and_then(|entry| entry.values.last());
         given.map(String::as_str).filter(|text| !text.is_empty()).or(row(key).default)
     }
 
@@ -148,7 +168,7 @@ impl Layers {
     /// The values of a list.
     pub fn list(&self, key: &str) -> Vec<String> {
         let default = || row(key).default.iter().map(|text| (*text).to_owned()).collect();
-        self.0.get(key).map_or_else(default, |entry| entry.values.clone())
+        self.entries.get(key).map_or_else(default, |entry| entry.values.clone())
     }
 
     /// The switch `key`; unset is off.
@@ -185,7 +205,9 @@ impl Layers {
 
     /// The origin of `key`, for messages.
     pub fn origin(&self, key: &str) -> String {
-        self.0.get(key).map_or_else(|| format!("setting {key}"), |entry| entry.origin.to_string())
+        self.entries
+            .get(key)
+            .map_or_else(|| format!("setting {key}"), |entry| entry.origin.to_string())
     }
 }
 

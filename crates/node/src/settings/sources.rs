@@ -3,6 +3,7 @@
 use super::{
     Layers, Origin,
     catalogue::{CATALOGUE, Setting, ValueType},
+    secrets,
 };
 use outrigger_command::{
     Environment,
@@ -25,6 +26,7 @@ pub fn read_environment(layers: &mut Layers, environment: &Environment) -> Resul
             }
         }
     }
+    layers.typos.extend(secrets::typos(environment));
     let known = |name: &str| CATALOGUE.iter().any(|setting| setting.variable() == name);
     let stray =
         environment.pairs().find(|(name, _)| name.starts_with("OUTRIGGER__") && !known(name));
