@@ -6,7 +6,7 @@ use outrigger_engine_raft::tls::{Credentials, SERVER_NAME};
 use outrigger_resources::{Component, Issue, Settings, spellings};
 use outrigger_sites::{Network, ReplicatedComponent, Session, Site, SiteSettings};
 use outrigger_state::{Encryption, ExternalStore};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const PEERS_MAX: usize = 7;
 const SECRET_BYTES_MIN: usize = 16;
@@ -87,11 +87,11 @@ impl Builder<'_> {
 
 /// The names of the other sites, and how to reach them.
 fn peers(settings: &Settings<'_>, site: &str) -> Result<(Vec<String>, Network), Issue> {
+    let mut peers = listed_peers(settings.text("peers").unwrap_or_default()).ok_or_else(|| {
+        settings.malformed("peers", "commas between the sites, and one address for each")
+    })?;
     // All sites may have one list, with themselves in it.
-    let peers = items(settings.text("peers").unwrap_or_default()).map(|item| {
-        item.split_once('=').map_or((item, None), |(name, at)| (name.trim(), Some(at.trim())))
-    });
-    let peers: std::collections::BTreeMap<_, _> = peers.filter(|(name, _)| *name != site).collect();
+    peers.remove(site);
     let is_address = |at: &str| {
         at.rsplit_once(':').is_some_and(|(host, port)| {
             !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
@@ -112,6 +112,21 @@ fn peers(settings: &Settings<'_>, site: &str) -> Result<(Vec<String>, Network), 
         ));
     }
     Ok((peers.into_keys().map(str::to_owned).collect(), network))
+}
+
+/// The sites of the setting `peers` with their addresses; `None` if a site or an address would be lost.
+fn listed_peers(text: &str) -> Option<BTreeMap<&str, Option<&str>>> {
+    let mut peers = BTreeMap::new();
+    for item in items(text) {
+        let (name, address) =
+            item.split_once('=').map_or((item, None), |(name, at)| (name.trim(), Some(at.trim())));
+        let lacks_comma = address.is_some_and(|address| address.contains([' ', ';', '=']));
+        let replaced = peers.insert(name, address).flatten();
+        if lacks_comma || (replaced.is_some() && replaced != address) {
+            return None;
+        }
+    }
+    Some(peers)
 }
 
 fn network(settings: &Settings<'_>, addresses: Vec<(String, String)>) -> Result<Network, Issue> {
@@ -138,4 +153,17 @@ fn network(settings: &Settings<'_>, addresses: Vec<(String, String)>) -> Result<
         settings.malformed("listen", "an address and a port, such as 0.0.0.0:50003")
     })?;
     Ok(Network { listen, addresses, client: (Arc::new(client), name), server: Arc::new(server) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::listed_peers;
+
+    #[test]
+    fn peers_need_commas_and_one_address_each() {
+        for slip in ["eu=a:1; us=b:1", "eu=a:1 us=b:1", "eu=a:1, eu=b:1", "eu=a:1, eu"] {
+            assert_eq!(listed_peers(slip), None, "{slip}");
+        }
+        assert_eq!(listed_peers("eu = a:1, us=[::1]:2\nap, eu=a:1").unwrap().len(), 3);
+    }
 }

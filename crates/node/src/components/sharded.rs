@@ -28,6 +28,46 @@ fn name_and_weight(item: &str) -> (&str, u32) {
     weighted.unwrap_or((item, 1))
 }
 
+/// Whether `item` is an embedded shard whose name ends in what was meant as a weight. Other shards need no such check,
+/// since their names must be those of components.
+fn has_malformed_weight(item: &str) -> bool {
+    let Some(region) = item.strip_prefix(EMBEDDED) else { return false };
+    if name_and_weight(item).0 != item {
+        return false;
+    }
+    let is_number = |text: &str| {
+        let digits = text.trim_start_matches('-').trim_matches(['x', 'X']);
+        digits.contains(|it: char| it.is_ascii_digit())
+            && digits.chars().all(|it| it.is_ascii_digit() || "./".contains(it))
+    };
+    region.contains(['%', '*', '(', ';'])
+        || region.rsplit_once(':').is_some_and(|(_, last)| last.is_empty() || is_number(last))
+}
+
+/// The patterns of the setting `pins` with their shards; `None` if one is malformed or has two shards.
+fn pins(text: &str, shards: &[&str]) -> Option<Vec<(String, String)>> {
+    let mut pins = Vec::<(String, String)>::new();
+    for item in items(text) {
+        let (pattern, shard) = item.rsplit_once('=')?;
+        let pattern = pattern.trim();
+        let shard = shard.trim();
+        // A key may contain `=`, but `eu=a; us=b` is two pins without their comma.
+        let lacks_comma = pattern.split('=').skip(1).any(|rest| {
+            rest.trim_start().split_once([' ', ';']).is_some_and(|(word, _)| shards.contains(&word))
+        });
+        let has_two_shards = pins.iter().any(|(known, other)| known == pattern && other != shard);
+        if lacks_comma
+            || has_two_shards
+            || !Sharded::is_pattern(pattern)
+            || !shards.contains(&shard)
+        {
+            return None;
+        }
+        pins.push((pattern.to_owned(), shard.to_owned()));
+    }
+    Some(pins)
+}
+
 /// The shards that a component names in its file.
 pub(crate) fn shards_of(component: &Component) -> Vec<String> {
     match component.entry("shards").filter(|_| is_sharded(component)).map(|entry| &entry.value) {
@@ -47,7 +87,9 @@ impl Builder<'_> {
         prefix: String,
     ) -> Result<Arc<dyn ExternalStore>, Failure> {
         let mut stores = Vec::<(String, u32, AnyStore)>::new();
-        for (shard, weight) in items(settings.required("shards")?).map(name_and_weight) {
+        for item in items(settings.required("shards")?) {
+            self.check_shard_item(item, settings)?;
+            let (shard, weight) = name_and_weight(item);
             let store = self
                 .shard(shard)
                 .map_err(|why| settings.unusable("shards", &format!("{shard} {why}")))?;
@@ -72,17 +114,11 @@ impl Builder<'_> {
                 Some("range") => Strategy::Range,
                 Some(_) => return Err(settings.malformed("strategy", "hash or range").into()),
             };
-        let pin = |item: &str| {
-            let (pattern, shard) =
-                item.rsplit_once('=').map(|(pattern, shard)| (pattern.trim(), shard.trim()))?;
-            (Sharded::is_pattern(pattern) && stores.iter().any(|(known, ..)| known == shard))
-                .then(|| (pattern.to_owned(), shard.to_owned()))
-        };
-        let pins = items(settings.text("pins").unwrap_or_default()).map(pin).collect::<Option<_>>();
-        let pins = pins.ok_or_else(|| {
+        let names: Vec<&str> = stores.iter().map(|(shard, ..)| shard.as_str()).collect();
+        let pins = pins(settings.text("pins").unwrap_or_default(), &names).ok_or_else(|| {
             settings.malformed(
                 "pins",
-                "a list of SHARD_KEY=SHARD and PREFIX*=SHARD, with shards of the setting shards; the shard key of cart:{ada} is ada",
+                "a list of SHARD_KEY=SHARD and PREFIX*=SHARD with commas between, each with one shard of the setting shards; the shard key of cart:{ada} is ada",
             )
         })?;
         for (shard, ..) in &stores {
@@ -104,6 +140,21 @@ impl Builder<'_> {
         );
         self.built.insert(name.to_owned(), Arc::new(ShardedComponent::new(Arc::clone(&store))));
         Ok(store)
+    }
+
+    /// Any text can name an embedded shard, so a slip becomes a part of the name. Keys may be stored under such a name, which is
+    /// why the slip is never read as what was meant, and why the name stays valid with a weight after it.
+    fn check_shard_item(&mut self, item: &str, settings: &Settings<'_>) -> Result<(), Failure> {
+        if has_malformed_weight(item) {
+            let why = format!(
+                "{item} is not NAME or NAME:WEIGHT with a whole number, as in embedded:a:25, embedded:b:75. If the store has been used with this entry, its keys are in a shard of that whole name: write {item}:1 to keep them"
+            );
+            return Err(settings.unusable("shards", &why).into());
+        }
+        if item.matches(EMBEDDED).count() > 1 {
+            self.notices.push(format!("{item} is one shard: only commas separate shards"));
+        }
+        Ok(())
     }
 
     /// A move must not take lasting keys to a shard that is only in memory.
@@ -177,5 +228,33 @@ impl Builder<'_> {
         store.guarded().map(|_| store.clone()).ok_or_else(|| {
             "is not of PostgreSQL, one Redis server or the embedded store".to_owned()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{has_malformed_weight, name_and_weight, pins};
+
+    #[test]
+    fn a_malformed_weight_is_refused_and_its_shard_stays_reachable() {
+        for slip in ["a:25%", "a:0.25", "a:1/4", "a:-1", "a:2x", "a:", "a*2", "a:99999999999"] {
+            let item = format!("embedded:{slip}");
+            assert!(has_malformed_weight(&item), "{item}");
+            let kept = format!("{item}:1");
+            assert!(!has_malformed_weight(&kept), "{kept}");
+            assert_eq!(name_and_weight(&kept), (&*item, 1));
+        }
+        for right in ["a", "1", "a:25", "eu:west", "eu:1a", "eu:x", "orders:2026-01"] {
+            assert!(!has_malformed_weight(&format!("embedded:{right}")), "{right}");
+        }
+    }
+
+    #[test]
+    fn pins_need_commas_and_one_shard_each() {
+        let count = |text| pins(text, &["a", "b"]).map(|all| all.len());
+        for slip in ["eu=a; us=b", "eu=a us=b", "eu=a, eu=b", "eu=c", "eu:a"] {
+            assert_eq!(count(slip), None, "{slip}");
+        }
+        assert_eq!(count("eu*=a, tenant=a=b, new york = b"), Some(3));
     }
 }
