@@ -7,7 +7,7 @@ use crate::{
     plan::Units,
 };
 use futures_util::future::join_all;
-use outrigger_state::{AnyStore, GetError};
+use outrigger_state::{AnyStore, EncryptionMark, GetError, Store};
 use std::{sync::Arc, time::Duration};
 
 /// How long a runtime without a map waits for all shards, before it goes on with those that have answered.
@@ -86,7 +86,7 @@ impl Sharded {
         }
         let is_adopted = !self.is_empty(first).await?;
         if let Some((name, store)) = self.settings.former.as_ref().filter(|_| !is_adopted)
-            && !store.list(&self.prefix.0, None, 1).await?.entries.is_empty()
+            && has_values(store, &self.prefix.0).await?
         {
             return Err(unusable(format!(
                 "the embedded store has keys under the name of this component: make {name} the first shard, or give the component another name"
@@ -139,5 +139,20 @@ impl Sharded {
             phase: Phase::Joining,
         };
         self.put(first, None, &map).await.map(drop)
+    }
+}
+
+/// Whether `store` has keys under `prefix`, other than marks of encryption.
+async fn has_values(store: &Store, prefix: &str) -> Result<bool, GetError> {
+    let mut after = None;
+    loop {
+        let page = store.list(prefix, after.as_deref(), 1).await?;
+        if page.entries.iter().any(|entry| !EncryptionMark::owns(&entry.key)) {
+            return Ok(true);
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(false);
+        }
     }
 }

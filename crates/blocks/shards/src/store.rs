@@ -9,8 +9,8 @@ use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
-    ANSWER_BYTES_MAX, ApplyError, Change, ExternalStore, GetError, Item, Listing, OPERATIONS_MAX,
-    Refusal, Set,
+    ANSWER_BYTES_MAX, AnyStore, ApplyError, Change, ExternalStore, GetError, Item, Listing,
+    OPERATIONS_MAX, Refusal, Set,
 };
 use outrigger_work::planted::Bug;
 use std::{collections::BTreeMap, time::Duration};
@@ -425,6 +425,11 @@ impl ExternalStore for Sharded {
                 }
             }
         })
+    }
+
+    /// Every shard has the mark, so reading it needs no map, and no particular shard.
+    fn places_of_mark(&self) -> Option<Vec<AnyStore>> {
+        Some(self.settings.stores.iter().map(|(.., store)| store.clone()).collect())
     }
 
     fn key_prefix(&self) -> &str {

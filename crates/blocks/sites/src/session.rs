@@ -10,8 +10,8 @@ use crate::{
 use outrigger_kernel::{BoxFuture, Deadline, logical, within};
 use outrigger_keyspace::{KeyRange, limits};
 use outrigger_state::{
-    ANSWER_BYTES_MAX, ApplyError, CONTEXT, Change, Concurrency, ExternalStore, GetError,
-    IllegalKey, Item, Listed, Listing, OPERATIONS_MAX, Refusal, expiry,
+    ANSWER_BYTES_MAX, AnyStore, ApplyError, CONTEXT, Change, Concurrency, ExternalStore, GetError,
+    IllegalKey, Item, Listed, Listing, OPERATIONS_MAX, Refusal, Store, expiry,
 };
 use prost::Message;
 use std::{
@@ -265,6 +265,11 @@ impl ExternalStore for Session {
             .into_iter()
             .chain((*siblings > 1).then(|| (SIBLINGS, siblings.to_string())))
             .collect()
+    }
+
+    /// Each site has its own mark. A replicated one could be written only by the writer, and would show as a conflict.
+    fn places_of_mark(&self) -> Option<Vec<AnyStore>> {
+        Some(vec![Store::new(self.site.space.clone(), self.site.name.0.clone()).into()])
     }
 
     fn capabilities(&self) -> &'static [&'static str] {

@@ -172,7 +172,7 @@ impl Encryption {
         self.primary.iter().chain(&self.secondary)
     }
 
-    fn is_encrypted(&self, data: &[u8], content_type: Option<&str>) -> bool {
+    pub(crate) fn is_encrypted(&self, data: &[u8], content_type: Option<&str>) -> bool {
         content_type.is_some_and(|it| it.starts_with(MARK))
             || self.keys().any(|key| key.is_named_by(data))
             || self.keys().next().is_some() && split(data).is_some()

@@ -1,6 +1,6 @@
 //! The interface that connectors implement for external state stores such as Redis.
 
-use crate::{ApplyError, Change, GetError, Guarded, Item, Listing};
+use crate::{AnyStore, ApplyError, Change, GetError, Guarded, Item, Listing};
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -125,6 +125,11 @@ pub trait ExternalStore: Send + Sync + 'static {
         _prefix: &'a str,
         _is_dry_run: bool,
     ) -> Option<BoxFuture<'a, Result<(usize, usize), GetError>>> {
+        None
+    }
+
+    /// The stores that keep its [`EncryptionMark`](crate::EncryptionMark), if that is not one of its own keys.
+    fn places_of_mark(&self) -> Option<Vec<AnyStore>> {
         None
     }
 

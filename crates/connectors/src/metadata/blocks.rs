@@ -37,6 +37,7 @@ const STATE: &[MetadataKey] = &[
         "primaryEncryptionKey secondaryEncryptionKey",
         "the key that encrypts values, and one that only decrypts",
     ),
+    used("allowUnencrypted", "whether a component without keys may write to an encrypted store"),
     used("outboxPublishPubsub outboxPublishTopic", "where transactions publish their events"),
     embedded("durability", "`flush` (the default) or `relaxed`"),
     used("actorStateStore", "whether actors keep their state here, and not in `statestore`"),

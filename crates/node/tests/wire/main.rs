@@ -17,6 +17,8 @@ mod delivery;
 #[cfg(test)]
 mod encryption;
 #[cfg(test)]
+mod fences;
+#[cfg(test)]
 mod grpc;
 #[cfg(test)]
 mod hostile;

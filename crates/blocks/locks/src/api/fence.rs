@@ -1,6 +1,6 @@
 //! The text form of a fence: a lock or slot that must still be held for a state write to succeed.
 //!
-//! | held | syntax in headers and gRPC metadata |
+//! | held | syntax in headers and metadata |
 //! |---|---|
 //! | a lock | `STORE/RESOURCE; token=N` |
 //! | a slot of a group | `STORE/GROUP/SLOT; epoch=N` |
@@ -16,7 +16,7 @@ use outrigger_server::{
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 /// Most fences of one request.
-const FENCES_MAX: usize = 8;
+pub const FENCES_MAX: usize = 8;
 
 /// The characters of a name that are percent-encoded in a header.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%').add(b';').add(b'/').add(b' ').add(b',');
@@ -39,6 +39,13 @@ pub fn fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fault> {
         ))
     })?;
     fences.into_iter().collect()
+}
+
+/// Parses the fence that is the value of a metadata entry.
+pub fn fence(host: &Host, text: &str) -> Result<Fence, Fault> {
+    let form =
+        "ifFence is STORE/RESOURCE; token=N for a lock or STORE/GROUP/SLOT; epoch=N for a slot";
+    parse_fence(host, text).unwrap_or_else(|| Err(malformed(form)))
 }
 
 /// Parses one fence and looks up its lock store; `None` if the syntax is invalid.

@@ -10,8 +10,8 @@ pub mod messages;
 mod operation;
 pub mod sessions;
 
-pub use fence::fences;
 pub(crate) use fence::slot_fence;
+pub use fence::{FENCES_MAX, fence, fences};
 pub(crate) use operation::LockStore;
 pub use operation::{LOCK_CAPABILITIES, LockComponent};
 

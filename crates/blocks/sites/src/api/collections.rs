@@ -16,7 +16,7 @@ use outrigger_server::{
     },
     routes,
 };
-use outrigger_state::{Change, Delete, Item, Set};
+use outrigger_state::{Change, Delete, EncryptionMark, Item, Set, api::refuse_fences};
 use std::borrow::Cow;
 
 /// The most members of a page.
@@ -79,9 +79,14 @@ async fn change(
     data: Option<Bytes>,
 ) -> Done {
     let (session, key) = open(x, &store, &key)?;
+    refuse_fences(x, &store)?;
     let mut changes = [data
         .map_or_else(|| Change::Delete(Delete::new("")), |data| Change::Set(Set::new("", data)))];
     if kind == Row::MAP {
+        let mark = x.host.components.load().of::<EncryptionMark>().get(&*store).cloned();
+        if let Some(mark) = mark {
+            mark.before_write(x.deadline).await.map_err(unwritten)?;
+        }
         session
             .site
             .settings

@@ -5,7 +5,7 @@ use super::{
     operation::{StateStore, TRANSACT, WriteKind, read_class},
 };
 use crate::{
-    Cache, CacheSettings, Change, Concurrency, GetError, Item,
+    Cache, CacheSettings, Change, Concurrency, EncryptionMark, GetError, Item,
     apply::Guard,
     cache::backlog,
     metrics::{CacheMetrics, PENDING_WRITES},
@@ -53,14 +53,20 @@ impl CachedComponent {
         &self.settings
     }
 
-    fn running(&self, host: &Host, store: &StateComponent) -> &(Arc<Cache>, CacheMetrics) {
+    fn running(
+        &self,
+        host: &Host,
+        store: &StateComponent,
+        mark: Option<&Arc<EncryptionMark>>,
+    ) -> &(Arc<Cache>, CacheMetrics) {
         self.running.get_or_init(|| {
             let metrics = CacheMetrics::of(&host.metrics, &self.settings.owner.1);
             let (loads, settings) = (metrics.loads.clone(), self.settings.clone());
             (
-                Cache::start(
+                Cache::start_with_mark(
                     self.space.clone(),
                     store.store.clone(),
+                    mark.cloned(),
                     settings,
                     Box::new(move || loads.add(1)),
                 ),
@@ -81,7 +87,7 @@ impl Drop for CachedComponent {
 pub(crate) fn start_all(host: &Host, components: &Components) {
     for cached in components.of::<CachedComponent>().values() {
         if let Some(store) = components.of::<StateComponent>().get(&*cached.settings.store) {
-            cached.running(host, store);
+            cached.running(host, store, components.of::<EncryptionMark>().get(&*store.name));
         }
     }
 }
@@ -94,7 +100,7 @@ pub(crate) async fn close_all(host: &Host) {
 
 impl StateStore<'_> {
     fn cache(&self) -> Option<&(Arc<Cache>, CacheMetrics)> {
-        Some(self.cached.as_ref()?.running(self.host(), &self.component))
+        Some(self.cached.as_ref()?.running(self.host(), &self.component, self.mark.as_ref()))
     }
 
     /// The name by which the request has asked for it.
@@ -147,6 +153,10 @@ impl StateStore<'_> {
         let Some((cache, _)) = self.cache() else {
             return self.write(kind, changes, conditions, also, deadline).await;
         };
+        // A cache accepts writes while its store is down, so it is the flush that asks the store.
+        if let Some(mark) = &self.mark {
+            self.written(kind, Ok(mark.check_known()))?;
+        }
         let is_conditional =
             |it: &Change| it.etag().is_some() || it.concurrency() != Concurrency::LastWrite;
         let is_plain =

@@ -34,6 +34,8 @@ outrigger_server::catalogue! {
         "Try again when the saga has ended, or send the metadata onPending=wait or onPending=proceed.";
     STATE_DECRYPT = "ERR_STATE_DECRYPT", "", 500, FailedPrecondition,
         "Give the component that key as primaryEncryptionKey or secondaryEncryptionKey.";
+    STATE_KEYS_MISSING = "ERR_STATE_ENCRYPTION_KEY_MISSING", "", 500, FailedPrecondition,
+        "Give the component its primaryEncryptionKey. To store unencrypted values on purpose, set allowUnencrypted to true.";
     STATE_ENCRYPT = "ERR_STATE_ENCRYPT", "", 400, InvalidArgument,
         "Give the component a primaryEncryptionKey.";
 }

@@ -4,6 +4,7 @@ use super::{
     StateComponent,
     answers::AtRevision,
     codes,
+    fences::refuse_fences,
     operation::{StateStore, WriteKind, apply_class, find, read_class},
 };
 use crate::{
@@ -11,6 +12,7 @@ use crate::{
     counter::{Additions, Striped, stripes},
     hot_keys::HotKeys,
 };
+use outrigger_coordination::Fence;
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::Write;
 use outrigger_server::{
@@ -39,7 +41,7 @@ routes! {
     /// Adds to a counter. The response has the header `outrigger-already-done` if the inbox has seen the addition before.
     AddToCounter: App POST ALPHA1 "counters/{store}/{key+}" {
         api: "state",
-        headers: ["Idempotency-Key"],
+        headers: ["If-Fence", "Idempotency-Key"],
         json: Addition,
         answer: AtRevision<WithHeaders<Empty>>,
         handler: add,
@@ -54,7 +56,7 @@ routes! {
     /// Deletes a counter.
     DeleteCounter: App DELETE ALPHA1 "counters/{store}/{key+}" {
         api: "state",
-        headers: ["Idempotency-Key"],
+        headers: ["If-Fence", "Idempotency-Key"],
         answer: AtRevision<Empty>,
         handler: delete,
     }
@@ -116,12 +118,13 @@ impl StateStore<'_> {
         keys.for_each(|key| hot.count(key, is_write, now));
     }
 
-    /// Adds `delta` to the counter with this physical key, if the key of `marker` is absent.
+    /// Adds `delta` to the counter with this physical key, if the key of `marker` is absent. Only an embedded store takes `fences`.
     async fn add(
         &self,
         key: String,
         delta: i64,
         mut marker: Vec<Change>,
+        fences: Vec<Fence>,
         deadline: Deadline,
     ) -> Result<(), Fault> {
         let (host, component) = (self.host(), &*self.component);
@@ -131,7 +134,7 @@ impl StateStore<'_> {
                     .counter_row(&component.name, &key)
                     .map_err(|why| self.illegal_key("", &why))?;
                 return self
-                    .apply_with(ADD, marker, Vec::new(), vec![Write::Add { key, delta }], deadline)
+                    .apply_with(ADD, marker, fences, vec![Write::Add { key, delta }], deadline)
                     .await;
             }
             AnyStore::External(store) => store,
@@ -151,6 +154,9 @@ impl StateStore<'_> {
             (&Striped { world, store, encryption, key }, &OpenAttempts::default());
         let marker = marker.first();
         let adding = |deadline| async move {
+            if let Some(mark) = &self.mark {
+                mark.before_write(deadline).await?;
+            }
             attempts.begin();
             let result = match marker {
                 Some(_) => counter.add(delta, marker, deadline).await,
@@ -178,6 +184,10 @@ async fn add(
     let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers).without_cache();
     let (Addition { add, inbox_id }, physical) = (request.json().await?, store.physical(&key)?);
     store.count_uses([&*physical].into_iter(), true);
+    if store.space().is_none() {
+        refuse_fences(x, store.name())?;
+    }
+    let fences = store.fences_of(x)?;
     let metadata = x.metadata();
     let id = inbox_id.as_deref().or(super::inbox::entry(&metadata, names::INBOX_ID));
     let id = id.filter(|id| !id.is_empty()).map(|id| format!("{}:{key}:{id}", key.len()));
@@ -187,7 +197,8 @@ async fn add(
     let change = |deadline| async move {
         let (key, change) = marker.unzip();
         let result =
-            Box::pin(store.add(physical, add, change.into_iter().collect(), deadline)).await;
+            Box::pin(store.add(physical, add, change.into_iter().collect(), fences, deadline))
+                .await;
         if store.is_duplicate(key.as_deref(), result, deadline).await? {
             duplicate.set(http::HeaderName::from_static(names::ALREADY_DONE), "true");
         }
@@ -229,8 +240,9 @@ async fn delete(
         let key = embedded.counter_row(&store.component.name, &physical);
         also.push(Write::Delete { key: key.map_err(|why| store.illegal_key("", &why))? });
     }
+    let fences = store.fences_of(x)?;
     let change =
-        |deadline| store.apply_with(super::operation::DELETE, changes, Vec::new(), also, deadline);
+        |deadline| store.apply_with(super::operation::DELETE, changes, fences, also, deadline);
     once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await?;
     Ok(AtRevision::of(&store, Empty))
 }

@@ -1,6 +1,7 @@
 //! State over gRPC.
 
 use super::{
+    fences::header_fences,
     metadata::response_metadata,
     operation::{self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, find},
     outbox::Transaction,
@@ -9,7 +10,6 @@ use super::{
 use crate::{Change, Concurrency, Consistency};
 use outrigger_events::envelope::is_content_type;
 use outrigger_kernel::Deadline;
-use outrigger_locks::api::fences;
 use outrigger_proto::{
     common::v1::{
         Etag, StateItem, StateOptions,
@@ -85,7 +85,7 @@ async fn get_many(
 }
 
 async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
-    let fences = fences(&x.host, request.metadata().as_ref())?;
+    let fences = header_fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
     let (headers, _, request) = request.into_parts();
     let store = find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref());
@@ -109,7 +109,7 @@ pub async fn save_items(
 }
 
 async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()> {
-    let fences = fences(&x.host, request.metadata().as_ref())?;
+    let fences = header_fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
     let (headers, _, request) = request.into_parts();
     let store = find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref());
@@ -122,7 +122,7 @@ async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()>
 }
 
 async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> Answer<()> {
-    let fences = fences(&x.host, request.metadata().as_ref())?;
+    let fences = header_fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
     let (headers, _, request) = request.into_parts();
     let store = find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref());
@@ -134,12 +134,14 @@ async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> A
 }
 
 async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>) -> Answer<()> {
-    let fences = fences(&x.host, request.metadata().as_ref())?;
+    let fences = header_fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
     let (headers, _, request) = request.into_parts();
     let store = find(&x.host, &x.trace, &request.store_name)?
         .in_session(headers.as_ref())
         .with_metadata(&request.metadata);
+    // An item's metadata replaces the request's, but both fences must hold.
+    store.note_fences(&request.metadata)?;
     let mut changes = Transaction::new(&store);
     for step in request.operations {
         let item = step.request.ok_or_else(|| malformed("an operation has no request"))?;

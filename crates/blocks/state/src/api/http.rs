@@ -14,7 +14,6 @@ use crate::{Change, Concurrency};
 use bytes::Bytes;
 use http::{HeaderName, header};
 use outrigger_kernel::Deadline;
-use outrigger_locks::api::fences;
 use outrigger_server::{
     Host,
     errors::{Fault, malformed},
@@ -121,7 +120,7 @@ async fn delete(
     let concurrency = concurrency(query.concurrency.get())?;
     let write_options =
         WriteOptions { etag: etag.transpose()?, concurrency, consistency, metadata: x.metadata() };
-    let fences = fences(x.host, &x.parts.headers)?;
+    let fences = store.fences_of(x)?;
     let changes = vec![store.delete(&key, write_options)?];
     let change = |deadline| store.apply(DELETE, changes, fences, deadline);
     once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await?;
@@ -135,7 +134,7 @@ async fn save(
     let store = find(x.host, x.trace, &request.path()?[0])?.in_session(&x.parts.headers);
     let items = request.json_with(parse_list).await?;
     let changes = changes(&store, items, x.content(), &x.metadata())?;
-    let fences = fences(x.host, &x.parts.headers)?;
+    let fences = store.fences_of(x)?;
     let change = |deadline| store.apply(SAVE, changes, fences, deadline);
     once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await?;
     Ok(AtRevision::of(&store, Empty))
@@ -171,11 +170,12 @@ async fn transact(
     let store = find(x.host, x.trace, &request.path()?[0])?.in_session(&x.parts.headers);
     let transaction = request.json().await?;
     let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
+    store.note_fences(&metadata)?;
     metadata.extend(x.metadata());
     let store = store.with_metadata(&metadata);
     let changes =
         of_steps(&store, transaction.operations.unwrap_or_default(), x.content(), &metadata)?;
-    let fences = fences(x.host, &x.parts.headers)?;
+    let fences = store.fences_of(x)?;
     let key = RequestKey::of_http(x)?;
     let is_duplicate = changes.commit_with((key, &metadata), fences, x.trace, x.deadline).await?;
     let mut answer = WithHeaders::new(Empty);
@@ -204,7 +204,7 @@ pub async fn transact_with(
     let store = store.with_metadata(&metadata);
     let mut changes = of_steps(&store, parse_list(operations.as_bytes())?, x.content(), &metadata)?;
     changes.also = joined.writes;
-    changes.commit(fences(x.host, &x.parts.headers)?, x.trace, x.deadline).await?;
+    changes.commit(store.fences_of(x)?, x.trace, x.deadline).await?;
     Ok(store.revision().unwrap_or_default())
 }
 
@@ -293,6 +293,8 @@ fn change(
     let options = item.options.unwrap_or_default();
     let consistency = check_consistency(options.consistency.as_deref())?;
     let Metadata(mut own) = item.metadata.unwrap_or_default();
+    // Before the request's metadata replaces the item's: both fences must hold.
+    store.note_fences(&own)?;
     own.extend(metadata.iter().map(|(name, value)| (name.clone(), value.clone())));
     let concurrency = concurrency(options.concurrency.as_deref())?;
     let write_options = WriteOptions { etag: item.etag, concurrency, consistency, metadata: own };

@@ -4,6 +4,7 @@ pub mod answers;
 pub(crate) mod cached;
 pub(crate) mod codes;
 pub mod counters;
+mod fences;
 mod grpc;
 pub mod http;
 mod inbox;
@@ -19,6 +20,7 @@ mod search;
 mod telemetry;
 
 pub use cached::CachedComponent;
+pub use fences::refuse_fences;
 pub use grpc::save_items;
 pub use http::{save_json, transact_with};
 pub use operation::{CAPABILITIES as STATE_CAPABILITIES, StateComponent};

@@ -1,10 +1,13 @@
 //! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
 
-use super::{CachedComponent, metadata::size, outbox::Outbox, pending::Pending, telemetry};
+use super::{
+    CachedComponent, fences::MetadataFences, metadata::size, outbox::Outbox, pending::Pending,
+    telemetry,
+};
 use crate::{
     AnyStore, ApplyError, CONTEXT, Change, Concurrency, Consistency, Delete, Encryption,
-    EncryptionError, GetError, IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl, api::codes,
-    apply::Guard,
+    EncryptionError, EncryptionMark, GetError, IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl,
+    api::codes, apply::Guard,
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode};
@@ -13,7 +16,7 @@ use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{Space, StoreFault, Write};
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_server::{
-    Component, Host,
+    Component, Components, Host,
     clock::lifetime,
     components,
     errors::{Effect, Entry, Fault, malformed},
@@ -83,6 +86,9 @@ pub(super) struct StateStore<'a> {
     pub(super) component: Arc<StateComponent>,
     /// The cache through which the request has named it.
     pub(super) cached: Option<Arc<CachedComponent>>,
+    /// The store's record that it is encrypted, if the request may need it.
+    pub(super) mark: Option<Arc<EncryptionMark>>,
+    pub(super) fences: MetadataFences,
     /// The condition of another block whose writes join the commit, and the key space as that block commits to it.
     pub(super) joined: Option<(Space, Bytes, Option<u64>)>,
     /// What its keys begin with, if not with the prefix of the component.
@@ -135,17 +141,14 @@ pub(super) const TRANSACT: WriteKind =
 
 /// The store called `name`, or the store of the cache of that name, with the cache.
 pub(super) fn components_of(
-    host: &Host,
+    all: &Components,
     name: &str,
 ) -> Result<(Arc<StateComponent>, Option<Arc<CachedComponent>>), Fault> {
-    let (all, entries) = (
-        host.components.load(),
-        [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND],
-    );
+    let entries = [&codes::STATE_STORE_NOT_CONFIGURED, &codes::STATE_STORE_NOT_FOUND];
     let cached = all.of::<CachedComponent>().get(name).cloned();
     Ok((
         components::find(
-            &all,
+            all,
             "state",
             cached.as_ref().map_or(name, |it| &it.settings().store),
             entries,
@@ -160,15 +163,21 @@ pub(super) fn find<'a>(
     trace: &'a Trace,
     name: &str,
 ) -> Result<StateStore<'a>, Fault> {
-    let (component, cached) = components_of(host, name).map_err(|fault| {
+    let all = host.components.load();
+    let (component, cached) = components_of(&all, name).map_err(|fault| {
         host.metrics.observe(&Observation::refused(EdgeKind::State, ("", name), &fault));
         fault.with("appID", &*host.app_id)
     })?;
+    let mark = all.of::<EncryptionMark>().get(&*component.name);
+    // A cache needs the mark for its flushes in any case.
+    let mark = mark.filter(|mark| cached.is_some() || !mark.allows_writes()).cloned();
     let store = StateStore {
         host,
         trace,
         component,
         cached,
+        mark,
+        fences: MetadataFences::default(),
         joined: None,
         scope: None,
         oldest: None,
@@ -292,12 +301,18 @@ impl StateStore<'_> {
         self.for_request.as_ref().unwrap_or(&self.component.store)
     }
 
+    /// Whether the store itself, or the subscribers of its outbox, get the metadata of a change.
+    pub(super) fn passes_metadata_on(&self) -> bool {
+        self.outbox().is_some() || (self.for_request.is_some() && self.session.is_none())
+    }
+
     /// The metadata of a change if the store takes it, else none.
     fn passed(
         &self,
         metadata: BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, Fault> {
         self.pending.choose(&metadata);
+        self.note_fences(&metadata)?;
         if self.for_request.is_none() {
             return Ok(BTreeMap::new());
         }
@@ -473,7 +488,7 @@ impl StateStore<'_> {
         Ok(Change::Delete(Delete { key, etag, concurrency, consistency, metadata }))
     }
 
-    /// Applies the changes atomically, and only if all `fences` hold.
+    /// Applies the changes atomically, and only if all `fences` hold, and those in the metadata of the request.
     pub(super) fn apply(
         &self,
         kind: WriteKind,
@@ -494,6 +509,7 @@ impl StateStore<'_> {
         deadline: Deadline,
     ) -> Result<(), Fault> {
         self.count_uses(changes.iter().map(Change::key), true);
+        fences.extend(self.fences.all());
         while !changes.is_empty() || !also.is_empty() {
             let unchanged = self.joined.clone().map(|(_, key, revision)| (key, revision));
             let mut guard =
@@ -544,6 +560,9 @@ impl StateStore<'_> {
             let (is_plain, fences) = (fences.is_empty() && also.is_empty(), fences.clone());
             let guard = &guard;
             async move {
+                if let Some(mark) = &self.mark {
+                    mark.before_write(deadline).await?;
+                }
                 attempts.begin();
                 let result = match store {
                     AnyStore::Embedded(store) if !guard.is_empty() => {

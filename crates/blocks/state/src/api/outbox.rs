@@ -1,6 +1,7 @@
 //! Transactional outbox: the values that a state transaction sets are published as events, atomically with its commit.
 
 use super::{
+    fences::is_fence_name,
     metadata::flag,
     operation::{StateStore, TRANSACT},
     outbox_publisher::OutboxPublisher,
@@ -167,6 +168,7 @@ impl OutboxEvent {
         let mut content_type = content_type.unwrap_or_default();
         let (mut attributes, mut as_written) = (Metadata::new(), Metadata::new());
         metadata.retain(|name, _| !OWN_ATTRIBUTES.iter().any(|own| name.eq_ignore_ascii_case(own)));
+        metadata.retain(|name, _| !is_fence_name(name));
         for (name, value) in metadata {
             let lower = name.to_ascii_lowercase();
             let lower = lower.strip_prefix(names::CLOUD_EVENT_METADATA).unwrap_or(&lower);

@@ -75,7 +75,7 @@ pub fn marks(
     keys: &[String],
     saga: &str,
 ) -> Result<(Vec<Bytes>, Bytes), Fault> {
-    let (found, _) = super::operation::components_of(host, store)?;
+    let (found, _) = super::operation::components_of(&host.components.load(), store)?;
     let store = &*found.name;
     let (app, namespace) = match app.split_once('.') {
         Some((app, named)) if storage_name(named, app) != storage_name(&host.namespace, app) => {

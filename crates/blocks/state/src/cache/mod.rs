@@ -18,7 +18,7 @@ pub use invalidation::Writing;
 pub(crate) use write_back::backlog;
 pub use write_back::has_pending_write;
 
-use crate::{ANSWER_BYTES_MAX, AnyStore, GetError, Item, KEYS_PER_READ_MAX};
+use crate::{ANSWER_BYTES_MAX, AnyStore, EncryptionMark, GetError, Item, KEYS_PER_READ_MAX};
 use futures_util::{StreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use outrigger_keyspace::{Space, StoreFault};
@@ -73,6 +73,8 @@ type Entries = ReadThrough<String, Entry, GetError>;
 pub struct Cache {
     space: Space,
     store: AnyStore,
+    /// Keeps a flush from writing unencrypted values to an encrypted store.
+    mark: Option<Arc<EncryptionMark>>,
     settings: CacheSettings,
     /// Replaced when all are evicted, so that no load from before is stored.
     entries: RwLock<Entries>,
@@ -97,6 +99,16 @@ impl Cache {
         settings: CacheSettings,
         on_load: Box<dyn Fn() + Send + Sync>,
     ) -> Arc<Self> {
+        Self::start_with_mark(space, store, None, settings, on_load)
+    }
+
+    pub(crate) fn start_with_mark(
+        space: Space,
+        store: AnyStore,
+        mark: Option<Arc<EncryptionMark>>,
+        settings: CacheSettings,
+        on_load: Box<dyn Fn() + Send + Sync>,
+    ) -> Arc<Self> {
         let cache = Arc::new(Self {
             entries: RwLock::new(empty(&settings)),
             trusted_until: AtomicU64::new(0),
@@ -106,6 +118,7 @@ impl Cache {
             closed: CancellationToken::new(),
             space,
             store,
+            mark,
             settings,
             on_load,
         });

@@ -350,6 +350,11 @@ impl Cache {
             changes.extend(self.change(key, PENDING.decode(found.bytes)?.item(now), stored, now));
             flushed.push((row, found.revision));
         }
+        if let Some(mark) = &self.mark
+            && let Err(error) = mark.before_flush(&mut changes, deadline).await
+        {
+            return Ok(Err(error));
+        }
         let applied = match &self.store {
             _ if changes.is_empty() => Ok(()),
             AnyStore::External(store) => {

@@ -3,6 +3,7 @@
 mod bounds;
 mod conditions;
 mod encryption;
+mod encryption_mark;
 mod engine;
 mod expiry;
 mod fences;

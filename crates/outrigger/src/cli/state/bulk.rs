@@ -16,7 +16,8 @@ use outrigger_node::{
     state_stores::OpenStateStore,
 };
 use outrigger_state::{
-    AnyStore, ApplyError, Change, Concurrency, GetError, Item, Listed, Listing, Set, Ttl,
+    AnyStore, ApplyError, Change, Concurrency, EncryptionMark, GetError, Item, Listed, Listing,
+    Set, Ttl,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -57,9 +58,31 @@ pub(super) async fn list(
     loop {
         match store.store.list(prefix, after, limit).await {
             Err(GetError::AnswerTooLarge) if limit > 1 => limit = limit.div_ceil(4),
-            page => return page.map_err(|error| failed(name, "read", &error)),
+            Err(error) => return Err(failed(name, "read", &error)),
+            Ok(mut page) => {
+                page.entries.retain(|entry| !EncryptionMark::owns(&entry.key));
+                return Ok(page);
+            }
         }
     }
+}
+
+/// Records in the store of the component `name` that it is encrypted. Without a primary key, removes that record.
+pub(super) async fn update_mark(
+    store: &OpenStateStore,
+    name: &str,
+    world: Arc<dyn World>,
+) -> Result<(), Failure> {
+    let deadline = Deadline::after(&*world, WRITE_TIMEOUT);
+    let encryption = store.encryption.clone();
+    let mark =
+        EncryptionMark::new(world, store.store.clone(), encryption, store.prefix.clone(), name);
+    let updated = if store.encryption.primary.is_some() {
+        mark.before_write(deadline).await
+    } else {
+        mark.remove(deadline).await
+    };
+    updated.map_err(|error| failed(name, "written", &error))
 }
 
 /// The write that replaces `found` with `entry`, unless an app has changed it; `None` if the entry has expired meanwhile.

@@ -6,7 +6,9 @@
 //!
 //! A counter is one entry, whatever its stripes are in either store.
 
-use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
+use super::bulk::{
+    ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, update_mark, with_node, write,
+};
 use futures_util::future::try_join_all;
 use outrigger_command::{
     Context, Outcome,
@@ -87,6 +89,10 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         };
         copy.all().await?;
         copy.embedded_counters().await?;
+        if !args.dry_run && copy.counts.read > 0 && copy.target.encryption.primary.is_some() {
+            let name = to.trim_start_matches(EMBEDDED);
+            update_mark(&copy.target, name, Arc::clone(&copy.world) as _).await?;
+        }
         copy.note_actors(&app.id);
         Ok((copy.counts, Vec::from_iter(copy.left_out)))
     });

@@ -2,7 +2,9 @@
 //!
 //! Each write is conditional on the etag that was read with the value, so no change or deletion of an app is undone.
 
-use super::bulk::{ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, with_node, write};
+use super::bulk::{
+    ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, update_mark, with_node, write,
+};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_command::{
     Context, Outcome,
@@ -22,7 +24,7 @@ const WRITES_MAX: usize = 16;
 
 /// Encrypt an app's values with the store's primary key, so that the secondary one can be removed.
 ///
-/// Without a primary key, values are decrypted. Apps may go on using the store; the etags of rewritten values change.
+/// Without a primary key, values are decrypted, and the store then starts without keys. Apps may go on using the store; the etags of rewritten values change.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ReencryptArgs {
     /// The store.
@@ -68,6 +70,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             output::note(
                 "Sites pass values on. Keep the old key until this has written nothing at every site.",
             );
+            finish(&args, &store, read, Arc::clone(&world) as _).await?;
             return Ok((Counts { read, written }, store.prefix.clone()));
         }
         let mut all = Counts::default();
@@ -76,6 +79,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             all_pages(&args, &store, Keys::OfActors, &mut all, &*world).await?;
         }
         check_outbox(name, &store).await?;
+        finish(&args, &store, all.read, Arc::clone(&world) as _).await?;
         Ok((all, store.prefix))
     });
     let (Counts { read, written }, prefix) = counted.await?;
@@ -92,6 +96,21 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
         &json!({ "store": name, "prefix": prefix, "read": read, "written": written }),
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// Records whether the store is encrypted, now that all its `read` entries are in one form.
+async fn finish(
+    args: &ReencryptArgs,
+    store: &OpenStateStore,
+    read: usize,
+    world: Arc<dyn World>,
+) -> Result<(), Failure> {
+    // No entries may mean a wrong app id, and a mark would keep that app from starting.
+    let has_encrypted_nothing = read == 0 && store.encryption.primary.is_some();
+    if args.dry_run || has_encrypted_nothing {
+        return Ok(());
+    }
+    update_mark(store, &args.name, world).await
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,0 +1,143 @@
+//! Fences in the metadata of a write, for SDKs that cannot send the header `If-Fence`.
+//!
+//! A request is one commit, so every fence that it names anywhere guards all its changes. Unknown metadata is ignored, which
+//! would let a former holder write after a slip in the name. So an entry that is evidently meant as a fence is refused.
+
+use super::{codes, operation::StateStore};
+use http::HeaderMap;
+use outrigger_coordination::Fence;
+use outrigger_locks::api::{FENCES_MAX, fence, fences};
+use outrigger_resources::spellings::nearest;
+use outrigger_server::{
+    Host,
+    errors::{Fault, malformed},
+    http::{Exchange, Query},
+    names,
+};
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+};
+
+/// The letters of `ifFence`, `If-Fence` and `if_fence`.
+const NAME: &str = "iffence";
+/// The letters of the names that people guess.
+const GUESSES: [&str; 7] = [
+    "fence",
+    "fences",
+    "fencetoken",
+    "fencingtoken",
+    "iffencingtoken",
+    "outriggerfencingtoken",
+    "outriggeriffence",
+];
+
+/// The fences in the metadata of one request, by their text: many items may repeat one.
+#[derive(Default)]
+pub(super) struct MetadataFences(Mutex<BTreeMap<String, Fence>>);
+
+impl MetadataFences {
+    pub(super) fn all(&self) -> Vec<Fence> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+    }
+}
+
+impl StateStore<'_> {
+    /// Makes the fences in `metadata` conditions of this request's write.
+    pub(super) fn note_fences(&self, metadata: &BTreeMap<String, String>) -> Result<(), Fault> {
+        metadata.iter().try_for_each(|(name, value)| self.note_fence(name, value))
+    }
+
+    /// Notes the fences in the query, where a name may be repeated, and returns those of the headers.
+    pub(super) fn fences_of(&self, x: &Exchange<'_>) -> Result<Vec<Fence>, Fault> {
+        for (name, value) in Query(x.raw_query()).pairs() {
+            self.note_fence(without_prefix(&name), &value)?;
+        }
+        header_fences(x.host, &x.parts.headers)
+    }
+
+    fn note_fence(&self, name: &str, value: &str) -> Result<(), Fault> {
+        if !is_fence_name(name) {
+            // An app may pass a token on to its own store or to subscribers, which check it themselves.
+            let is_slip = if has_fence_form(value) {
+                !name.to_ascii_lowercase().starts_with(names::CLOUD_EVENT_METADATA)
+            } else {
+                !self.passes_metadata_on() && resembles_fence_name(name)
+            };
+            return if is_slip { Err(misspelt(name, "ifFence")) } else { Ok(()) };
+        }
+        let mut known = self.fences.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.contains_key(value) {
+            return Ok(());
+        }
+        if known.len() == FENCES_MAX {
+            return Err(malformed(&format!("a request has at most {FENCES_MAX} fences")));
+        }
+        known.insert(value.to_owned(), fence(self.host(), value)?);
+        Ok(())
+    }
+}
+
+/// The fences in HTTP headers or gRPC metadata.
+pub(super) fn header_fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fault> {
+    let mut all = fences(host, headers)?;
+    for (name, value) in headers.iter().filter(|(name, _)| *name != names::IF_FENCE) {
+        let name = name.as_str();
+        // Some SDKs send their argument `metadata` here, with the name that it has in an item.
+        if is_fence_name(name) {
+            all.push(fence(host, value.to_str().unwrap_or_default())?);
+        } else if value.to_str().is_ok_and(has_fence_form) && resembles_fence_name(name) {
+            return Err(misspelt(name, "If-Fence"));
+        }
+        if all.len() > FENCES_MAX {
+            return Err(malformed(&format!("a request has at most {FENCES_MAX} fences")));
+        }
+    }
+    Ok(all)
+}
+
+/// For a write to `store` that cannot have a fence as its condition.
+///
+/// # Errors
+/// If the request has a fence in its headers or its query.
+pub fn refuse_fences(x: &Exchange<'_>, store: &str) -> Result<(), Fault> {
+    let is_in_query = Query(x.raw_query())
+        .pairs()
+        .any(|(name, value)| is_fence_name(without_prefix(&name)) || has_fence_form(&value));
+    if is_in_query || !header_fences(x.host, &x.parts.headers)?.is_empty() {
+        let message = format!("state store {store} cannot check a fence");
+        return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
+    }
+    Ok(())
+}
+
+pub(super) fn is_fence_name(name: &str) -> bool {
+    letters(name).eq(NAME.chars())
+}
+
+fn resembles_fence_name(name: &str) -> bool {
+    let letters: String = letters(name.strip_prefix("x-").unwrap_or(name)).collect();
+    // The start tells a typing error from a word such as `offence`.
+    let is_typo = letters.starts_with("if") && nearest(&letters, [NAME]).is_some();
+    is_typo || GUESSES.contains(&letters.as_str())
+}
+
+fn has_fence_form(value: &str) -> bool {
+    let Some((held, condition)) = value.split_once(';') else { return false };
+    let Some((kind, number)) = condition.trim().split_once('=') else { return false };
+    held.contains('/') && matches!(kind, "token" | "epoch") && number.parse::<u64>().is_ok()
+}
+
+fn letters(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase())
+}
+
+fn without_prefix(parameter: &str) -> &str {
+    parameter.strip_prefix(names::METADATA_PREFIX).unwrap_or(parameter)
+}
+
+fn misspelt(name: &str, right: &str) -> Fault {
+    malformed(&format!(
+        "{name:.64} would not be checked as a fence: name it {right}, with the value STORE/RESOURCE; token=N"
+    ))
+}

@@ -1,0 +1,246 @@
+//! [`EncryptionMark`]: a store's own record that it is encrypted, which keeps a runtime without the keys from writing to it.
+//!
+//! ```text
+//!   key = prefix of the app ++ "||encrypted:" ++ name of the component        shop||||encrypted:statestore
+//! ```
+//!
+//! Only the presence of the key counts. No app can name it, and listings, queries and moves between shards pass it by, because
+//! it has the separator after the prefix. It begins with the prefix because a database user may be limited to such keys.
+
+use crate::{
+    AnyStore, ApplyError, Change, DENIED, Delete, Encryption, GetError, KEY_SEPARATOR, Listed,
+    Refusal, Set, api::codes,
+};
+use futures_util::{StreamExt, future::try_join_all, stream::FuturesUnordered};
+use http::StatusCode;
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_keyspace::StoreFault;
+use outrigger_server::Component;
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+/// What stands between the prefix and the name of the component.
+const INFIX: &str = "||encrypted:";
+/// JSON, since some stores hold nothing else.
+const VALUE: &str = "true";
+/// How many values are examined in a store that has no mark.
+const SAMPLE_ENTRIES: usize = 16;
+/// How long the other shards are waited for after one has responded.
+const OTHER_SHARDS_WAIT: Duration = Duration::from_millis(500);
+
+/// The mark of one component and key prefix, and what this runtime knows of it.
+pub struct EncryptionMark {
+    world: Arc<dyn World>,
+    store: AnyStore,
+    encryption: Encryption,
+    prefix: String,
+    key: String,
+    /// Empty until the store has responded. From then on a write costs no extra request.
+    writes: OnceLock<Writes>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writes {
+    Allowed,
+    Refused,
+}
+
+impl EncryptionMark {
+    /// The mark of the component `name` for the keys of `store` that begin with `prefix`. Nothing is read or written yet.
+    #[must_use]
+    pub fn new(
+        world: Arc<dyn World>,
+        store: AnyStore,
+        encryption: Encryption,
+        prefix: String,
+        name: &str,
+    ) -> Self {
+        let key = format!("{prefix}{INFIX}{name}");
+        Self { world, store, encryption, prefix, key, writes: OnceLock::new() }
+    }
+
+    /// Whether the physical `key` is a mark, of any app and component.
+    #[must_use]
+    pub fn owns(key: &str) -> bool {
+        let after_prefix = key.split_once(KEY_SEPARATOR).map_or("", |(_, rest)| rest);
+        key.starts_with(INFIX) || after_prefix.starts_with(INFIX)
+    }
+
+    /// Call this before values are written. With a primary key it sets the mark, and without any key it looks for the mark.
+    ///
+    /// # Errors
+    /// Only without keys: if the store is encrypted, or cannot tell whether it is.
+    pub fn before_write(&self, deadline: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
+        Box::pin(async move {
+            if self.writes.get().is_none() {
+                let writes = match (&self.encryption.primary, &self.encryption.secondary) {
+                    (Some(_), _) => self.set(deadline).await,
+                    // This is how encryption is switched on and off, while other runtimes may have a primary key.
+                    (None, Some(_)) => Some(Writes::Allowed),
+                    (None, None) => Some(self.look(deadline).await?),
+                };
+                if let Some(writes) = writes {
+                    self.writes.get_or_init(|| writes);
+                }
+            }
+            self.check_known()
+        })
+    }
+
+    /// Whether the store has been found encrypted, and the component has no keys.
+    #[must_use]
+    pub fn refuses_writes(&self) -> bool {
+        self.writes.get() == Some(&Writes::Refused)
+    }
+
+    /// Removes the mark, once all values are decrypted.
+    ///
+    /// # Errors
+    /// If the store fails, or one of its shards.
+    pub fn remove(&self, deadline: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
+        let removals = self.places().into_iter().map(move |place| async move {
+            let changes = vec![Change::Delete(Delete::new(&self.key))];
+            place.apply(changes, Vec::new(), deadline).await
+        });
+        let all = try_join_all(removals);
+        Box::pin(async move { all.await.map(drop) })
+    }
+
+    /// Whether [`Self::before_write`] has nothing left to do.
+    pub(crate) fn allows_writes(&self) -> bool {
+        self.writes.get() == Some(&Writes::Allowed)
+    }
+
+    /// Fails if writes are known to be refused. It does not ask the store.
+    pub(crate) fn check_known(&self) -> Result<(), ApplyError> {
+        if self.refuses_writes() {
+            let why = "the store is encrypted, and its component has no primaryEncryptionKey";
+            return Err(ApplyError::Refused(Refusal(&codes::STATE_KEYS_MISSING, why.to_owned())));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::before_write`], for the pending writes of a cache. A runtime without keys may have accepted them while the
+    /// store was down, so the unencrypted ones are encrypted now.
+    pub(crate) async fn before_flush(
+        &self,
+        changes: &mut [Change],
+        deadline: Deadline,
+    ) -> Result<(), ApplyError> {
+        self.before_write(deadline).await?;
+        for change in changes {
+            if let Change::Set(set) = change
+                && !self.encryption.is_encrypted(&set.data, set.content_type.as_deref())
+            {
+                let encrypted = self.encryption.encrypt(std::slice::from_mut(change));
+                encrypted.map_err(|error| StoreFault::Unavailable(error.to_string()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the next write should try again. An encrypted write never fails for the sake of the mark.
+    async fn set(&self, deadline: Deadline) -> Option<Writes> {
+        let put = |place: AnyStore| async move {
+            let content_type = Some("application/json".to_owned());
+            let set = Set { content_type, ..Set::new(&self.key, VALUE) };
+            place.apply(vec![Change::Set(set)], Vec::new(), deadline).await
+        };
+        match self.in_all_places(put, deadline).await {
+            Ok(_) => Some(Writes::Allowed),
+            Err(error) if rejects_the_key(&error) => {
+                tracing::warn!(key = self.key, %error, "the state store cannot record that it is encrypted");
+                Some(Writes::Allowed)
+            }
+            Err(_) => None,
+        }
+    }
+
+    async fn look(&self, deadline: Deadline) -> Result<Writes, ApplyError> {
+        let has_mark = |place: AnyStore| async move {
+            match place.get(&self.key).await.map_err(GetError::before_write) {
+                Err(error) if rejects_the_key(&error) => Ok(false),
+                found => found.map(|item| item.is_some()),
+            }
+        };
+        let is_encrypted = self.in_all_places(has_mark, deadline).await?.contains(&true)
+            || self.has_encrypted_values(deadline).await?;
+        Ok(if is_encrypted { Writes::Refused } else { Writes::Allowed })
+    }
+
+    /// Finds the values of a release that set no mark, and those that another site has sent.
+    async fn has_encrypted_values(&self, deadline: Deadline) -> Result<bool, ApplyError> {
+        // There, what looks encrypted may be an app's own bytes, or the value of another component.
+        if self.encryption.is_external {
+            return Ok(false);
+        }
+        let listing = self.store.list(&self.prefix, None, SAMPLE_ENTRIES);
+        let page = match within(&*self.world, deadline, listing).await.map_err(|_| no_response())? {
+            Ok(page) => page,
+            Err(GetError::Store(fault @ StoreFault::Unavailable(_))) => return Err(fault.into()),
+            // A damaged value must not stop all writes for ever.
+            Err(_) => return Ok(false),
+        };
+        Ok(page.entries.iter().any(|Listed { key, item }| {
+            // Without a prefix, the page has the keys of other apps too.
+            let is_own = !self.prefix.is_empty() || !key.contains(KEY_SEPARATOR);
+            is_own && self.encryption.is_encrypted(&item.data, item.content_type.as_deref())
+        }))
+    }
+
+    /// The responses of the places that are up. One is enough, so that a shard that is down does not stop writes to the others.
+    async fn in_all_places<T, F: Future<Output = Result<T, ApplyError>>>(
+        &self,
+        request: impl Fn(AnyStore) -> F,
+        mut deadline: Deadline,
+    ) -> Result<Vec<T>, ApplyError> {
+        let mut requests: FuturesUnordered<F> = self.places().into_iter().map(request).collect();
+        let mut responses = Vec::new();
+        let mut failure = None;
+        while let Ok(Some(result)) = within(&*self.world, deadline, requests.next()).await {
+            match result {
+                Ok(response) => {
+                    responses.push(response);
+                    deadline = deadline.earliest(Deadline::after(&*self.world, OTHER_SHARDS_WAIT));
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+        if responses.is_empty() { Err(failure.unwrap_or_else(no_response)) } else { Ok(responses) }
+    }
+
+    fn places(&self) -> Vec<AnyStore> {
+        let others = match &self.store {
+            AnyStore::External(store) => store.places_of_mark(),
+            AnyStore::Embedded(_) => None,
+        };
+        others.unwrap_or_else(|| vec![self.store.clone()])
+    }
+}
+
+impl Component for EncryptionMark {}
+
+impl fmt::Debug for EncryptionMark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "EncryptionMark({})", self.key)
+    }
+}
+
+/// Whether the store is up and does not take the key of a mark. Such a store goes without one.
+fn rejects_the_key(error: &ApplyError) -> bool {
+    match error {
+        ApplyError::Key(_) => true,
+        ApplyError::Status(status) => matches!(
+            StatusCode::from_u16(status.http),
+            Ok(StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
+        ),
+        other => other.to_string().contains(DENIED),
+    }
+}
+
+fn no_response() -> ApplyError {
+    StoreFault::Unavailable("it has not responded in time".to_owned()).into()
+}
