@@ -47,7 +47,7 @@ spec: {type: pubsub.my-own, version: v1}
 #= 6:9 error OUTR-0120 the component type sate.redis belongs to no known block -> Did you mean state.redis?
 #= 7:16 error OUTR-0117 spec.initTimeout: "5" is not a duration: a number has no unit (d, h, m, s, ms, us, ns) -> Write a number and a unit, such as 500ms, 5s or 1h30m, or the ISO form, such as PT5S.
 #= 8:17 error OUTR-0114 spec.ignoreErrors needs true or false, not "maybe" -> Write a value of the type that the message names.
-#= 9:11 warning OUTR-0113 spec.scopes has no effect: scopes belongs beside spec -> Move scopes to the top level of the document.
+#= 9:3 error OUTR-0146 spec.scopes is not known, and would restrict nothing -> Write scopes at the top level of the document, beside spec.
 #= 11:5 warning OUTR-0123 spec.metadata[0] has more than one of value, secretKeyRef and envRef -> Give exactly one of the three.
 #= 14:5 error OUTR-0115 spec.metadata[1].name is missing -> Add the field.
 #= 15:5 warning OUTR-0123 spec.metadata[2] has none of value, secretKeyRef and envRef -> Give exactly one of the three.

@@ -21,7 +21,7 @@ spec:
 #= 11:25 error OUTR-0116 spec.policies.rateLimits.a.by must be caller or route, not "callers" -> Did you mean caller?
 #= 12:25 error OUTR-0115 spec.policies.rateLimits.b.by.caller, route or header is missing -> Add the field.
 #= 13:25 error OUTR-0115 spec.policies.rateLimits.c.by.caller, route or header is missing -> Add the field.
-#= 13:26 warning OUTR-0113 spec.policies.rateLimits.c.by.heeder is not known and has no effect -> Did you mean header?
+#= 13:26 error OUTR-0146 spec.policies.rateLimits.c.by.heeder is not known, and would restrict nothing -> Did you mean header?
 #= 14:26 error OUTR-0116 spec.policies.rateLimits.d.by cannot be combined with spec.policies.rateLimits.d.shared: a shared limit is one limit for all calls -> Use one of the values that the message names.
 #= 14:58 error OUTR-0116 spec.policies.rateLimits.d.algorithm cannot be combined with spec.policies.rateLimits.d.shared: a shared limit always uses a token bucket -> Use one of the values that the message names.
 #= 14:80 note OUTR-0135 spec.policies.rateLimits.d.burst has no effect: a sliding window has no burst -> Remove it.

@@ -39,7 +39,8 @@ spec:
   features: [{name: WorkflowHistorySigning, enabled: false}]
 #= 35:1 Configuration closed
 #= 6:18 error OUTR-0116 spec.defaultAction must be deny, not "allow" -> Use one of the values that the message names.
-#= 7:3 error OUTR-0146 spec.scopes is not known, and would restrict nothing -> Correct the name, or remove the field.
+#= 7:3 error OUTR-0146 spec.scopes is not known, and would restrict nothing -> Write scopes at the top level of the document, beside spec.
+#= 9:16 error OUTR-0157 spec.rules[].callers[].appID is empty, so it would restrict nothing -> Give appID a value such as shop, or remove it if nothing is to be restricted.
 #= 9:23 error OUTR-0115 spec.rules[0].callers[0].appID is missing -> Add the field.
 #= 11:29 error OUTR-0115 spec.rules[0].workflows[0].operations is missing -> Add the field.
 #= 12:14 error OUTR-0116 spec.rules[0].workflows[1].name: "[a" is not a pattern: write a class like [a-z], and \ before a literal [ or \ -> Use one of the values that the message names.

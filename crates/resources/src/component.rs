@@ -4,14 +4,28 @@ use crate::{
     codes,
     fields::{Fields, Report},
     issue::{Issue, Origin, Severity},
+    mention::Noun,
+    protection::lists,
     spellings::nearest,
     type_catalog::{self, Block},
     value::{Head, NamedValue, ValueSource, named_values},
+    yaml::Position,
 };
 use std::time::Duration;
 
 /// The default of `spec.initTimeout`: how long a component may take to start.
 pub const INIT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+
+/// The entries whose values are names: how the types that have them begin, the entry, and what it names.
+const NAMING_ENTRIES: [(&str, &str, Noun); 7] = [
+    ("state.cached", "store", Noun::STATE_STORE),
+    ("state.sharded", "shards", Noun::STATE_STORE),
+    ("state.", "outboxPublishPubsub", Noun::PUBSUB),
+    ("state.", "outboxPublishTopic", Noun::Topic),
+    ("bindings.postgres", "outboxPubsub", Noun::PUBSUB),
+    ("bindings.postgres", "outboxTopic", Noun::Topic),
+    ("pubsub.", "streams", Noun::Topic),
+];
 
 /// A component as written; its secret and environment references are not resolved yet (see [`crate::resolve()`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +78,36 @@ impl Component {
         }
         component.metadata = named_values(report, &mut spec, "metadata");
         spec.finish_spec(report);
+        component.mention_names(report);
         component
+    }
+
+    /// Records the other components and the topics that its entries name.
+    fn mention_names(&self, report: &mut Report) {
+        for (types, key, noun) in NAMING_ENTRIES {
+            let Some(entry) = self.entry(key) else { continue };
+            if !self.type_name.starts_with(types) {
+                continue;
+            }
+            let position = Position { line: entry.origin.line, column: entry.origin.column };
+            for item in lists::pieces(self.literal(key).unwrap_or_default()) {
+                // A shard is `NAME:WEIGHT`, or a part of the embedded store.
+                match item.split_once(':') {
+                    Some(("embedded", _)) if key == "shards" => continue,
+                    Some((name, _)) if key == "shards" => {
+                        report.mention(noun, name.trim(), key, position)
+                    }
+                    _ => report.mention(noun, &item, key, position),
+                };
+            }
+        }
+    }
+
+    /// Whether it is middleware that keeps requests out.
+    #[must_use]
+    pub fn is_guard(&self) -> bool {
+        let kind = self.type_name.strip_prefix("middleware.http.");
+        matches!(kind, Some("bearer" | "cel" | "routerchecker"))
     }
 
     /// The block part of the type: `state` of `state.redis`.

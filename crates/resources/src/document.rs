@@ -8,6 +8,8 @@ use crate::{
     http_endpoint::HttpEndpoint,
     issue::{Issue, Severity},
     load::{Body, Other, Resource},
+    mention::{Mentions, Noun},
+    protection,
     resiliency::Resiliency,
     saga::{self, WorkflowResource},
     spellings::nearest,
@@ -16,6 +18,7 @@ use crate::{
     workflow_access::WorkflowAccessPolicy,
     yaml::{Node, Value},
 };
+use std::collections::BTreeSet;
 
 const GROUP: &str = "dapr.io/";
 
@@ -36,39 +39,36 @@ const KINDS: [(&str, &[&str]); 7] = [
     ("MCPServer", &["v1alpha1"]),
 ];
 
-/// The parts of a document of this kind that restrict access.
-fn protections(kind: &str) -> &'static [&'static str] {
-    match kind {
-        "Configuration" => &[
-            "spec.accessControl",
-            "spec.api",
-            "spec.secrets",
-            "spec.httpPipeline",
-            "spec.appHttpPipeline",
-            "spec.components",
-            "spec.mtls",
-            "spec.idempotency",
-        ],
-        ACCESS_POLICY => &["spec"],
-        _ => &[],
-    }
-}
-
 /// Reads a document; a configuration is merged into `base`. Returns `None` if the document is unusable, after reporting
 /// why.
 pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Option<Resource> {
+    if let Some(resource) = crate::gateway::read(report, root) {
+        return Some(resource);
+    }
+    let resource = read_kind(report, root, base);
+    let mut mentions = std::mem::take(&mut report.mentions);
+    let mut resource = resource?;
+    if let Body::Configuration(_) = resource.body {
+        // A list replaces that of an earlier file, and the names in it.
+        let replaced: BTreeSet<_> = mentions.iter().map(|mention| mention.noun).collect();
+        mentions.extend(
+            base.head.mentions.0.iter().filter(|old| !replaced.contains(&old.noun)).cloned(),
+        );
+    }
+    resource.body.head_mut().mentions = Mentions(mentions);
+    Some(resource)
+}
+
+fn read_kind(report: &mut Report, root: &Node, base: &Configuration) -> Option<Resource> {
     let errors = report.errors();
     let Value::Map(_) = &root.value else {
         let message = format!("a resource is a mapping, not {}", root.describe());
         report.warn(codes::NOT_A_RESOURCE, root.position, message);
         return None;
     };
-    if let Some(resource) = crate::gateway::read(report.origin(root.position), root) {
-        return Some(resource);
-    }
     let mut fields = Fields::open(report, root, String::new())?;
     let (kind, version) = identify(report, &mut fields)?;
-    report.protect(protections(kind));
+    protection::enforce(report, kind, root);
     report.strict = OWN_KINDS.contains(&kind).then_some(codes::BAD_SAGA);
     let head = Head::read(report, &mut fields, kind != "Configuration");
     let origin = report.origin(root.position);
@@ -103,8 +103,7 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
             Some(Body::WorkflowAccessPolicy(Box::new(policy)))
         }
         _ => {
-            let message = format!("{kind} {} is loaded but not supported", head.name);
-            report.note(codes::NOT_SERVED, fields.position_of("kind"), message);
+            note_not_served(report, root, kind, &head.name);
             let document = root.to_json();
             let other = Other { kind: kind.to_owned(), head, document };
             // No field was read, so skip the check for unknown fields.
@@ -114,6 +113,24 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
     fields.get("status");
     fields.finish(report);
     body.filter(|_| report.errors() == errors).map(|body| Resource { origin, body })
+}
+
+/// Notes that a document of this kind is kept, and has no effect.
+fn note_not_served(report: &mut Report, root: &Node, kind: &str, name: &str) {
+    let position_of = |key| root.get(key).unwrap_or(root).position;
+    if kind != Other::SLO {
+        return report.note(
+            codes::NOT_SERVED,
+            position_of("kind"),
+            format!("{kind} {name} is loaded but not supported"),
+        );
+    }
+    let message = "an SLO is skipped here: store it with `outrigger slo apply -f FILE`";
+    report.note(codes::FOREIGN, position_of("apiVersion"), message);
+    let subjects = root.get("spec").map_or(&[][..], Node::entries);
+    for app in subjects.iter().filter_map(|subject| subject.node.get("app")) {
+        report.mention(Noun::Callee, app.text().unwrap_or_default(), "app", app.position);
+    }
 }
 
 /// The kind and version of a document, if both are known.
@@ -135,7 +152,10 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
     };
     let is_own =
         nearest(api_version.split('/').next().unwrap_or_default(), ["outrigger.dev"]).is_some();
-    if is_own && kind != "SLO" || OWN_KINDS.contains(&kind) && api_version.starts_with(GROUP) {
+    if is_own && kind == Other::SLO {
+        return Some((Other::SLO, api_version));
+    }
+    if is_own || OWN_KINDS.contains(&kind) && api_version.starts_with(GROUP) {
         return own(report, fields, api_version, kind);
     }
     let Some(version) = api_version.strip_prefix(GROUP) else {
@@ -202,10 +222,6 @@ fn foreign<T>(
             let origin = report.origin(position);
             let issue = Issue::new(severity, codes::UNKNOWN_VERSION, origin, message);
             report.push(issue.remedy(format!("Did you mean {near}/v1alpha1?")));
-        }
-        None if kind == "SLO" && group == "outrigger.dev" => {
-            let message = "an SLO is skipped here: store it with `outrigger slo apply -f FILE`";
-            report.note(codes::FOREIGN, position, message.to_owned());
         }
         None => {
             let message = format!("{kind} of {api_version} belongs to another API and is skipped");

@@ -7,6 +7,8 @@ pub(crate) use crate::report::Report;
 use crate::{
     codes,
     issue::{Issue, Severity, printable},
+    mention::Noun,
+    protection::keys::{self, UnknownKey},
     spellings::{self, nearest},
     yaml::{Node, Position, Scalar, Value},
 };
@@ -127,6 +129,25 @@ impl<'n> Fields<'n> {
             self.missing(report, name);
         }
         text.unwrap_or_default()
+    }
+
+    /// Records that the value of `name`, if there is one, refers to a `noun`.
+    pub(crate) fn mention(&self, report: &mut Report, name: &'static str, noun: Noun) {
+        self.mention_within(report, name, noun, None);
+    }
+
+    /// The same for a topic or a secret, which is in the component `within`.
+    pub(crate) fn mention_within(
+        &self,
+        report: &mut Report,
+        name: &'static str,
+        noun: Noun,
+        within: Option<&str>,
+    ) {
+        let Some((_, node)) = self.index(name) else { return };
+        if let Some(text) = node.text().filter(|text| !text.is_empty()) {
+            report.mention(noun, text, name, node.position).within = within.map(str::to_owned);
+        }
     }
 
     /// Reports that `name` is missing.
@@ -265,6 +286,9 @@ impl<'n> Fields<'n> {
     /// Reads a list of strings. A single string counts as a list of one.
     pub(crate) fn texts(&mut self, report: &mut Report, name: &'static str) -> Option<Vec<String>> {
         let node = self.get(name)?;
+        if let Some(items) = report.protections.list_at(node.position) {
+            return Some(items.clone());
+        }
         let items = match &node.value {
             Value::Scalar(scalar) => return Some(vec![scalar.text.clone()]),
             Value::List(items) => items,
@@ -290,6 +314,7 @@ impl<'n> Fields<'n> {
         name: &'static str,
     ) -> Option<BTreeMap<String, String>> {
         let mut texts = BTreeMap::new();
+        keys::refuse_swallowed(report, self.get(name)?, &self.path_of(name));
         for (key, node, path) in self.entries(report, name)? {
             match &node.value {
                 Value::Scalar(scalar) if scalar.is_null() => {
@@ -345,15 +370,15 @@ impl<'n> Fields<'n> {
         Some(items.iter().enumerate().filter_map(open).collect())
     }
 
-    /// Like [`Self::finish`] for a `spec`; also reports top-level fields that were misplaced in it.
+    /// Like [`Self::finish`] for a `spec`; also reports an `auth` that was misplaced in it.
     pub(crate) fn finish_spec(mut self, report: &mut Report) {
-        for name in ["scopes", "auth"] {
-            let Some((index, node)) = self.index(name) else { continue };
+        if let Some((index, node)) = self.index("auth") {
             self.used[index] = true;
-            let message = format!("spec.{name} has no effect: {name} belongs beside spec");
+            keys::refuse_swallowed(report, node, "spec.auth");
+            let message = "spec.auth has no effect: auth belongs beside spec";
             let origin = report.origin(node.position);
             let issue = Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, origin, message);
-            report.push(issue.remedy(format!("Move {name} to the top level of the document.")));
+            report.push(issue.remedy("Move auth to the top level of the document."));
         }
         self.finish(report);
     }
@@ -377,16 +402,24 @@ impl<'n> Fields<'n> {
             let path = self.path_of(&entry.key);
             let near = nearest(&entry.key, self.asked.iter().copied());
             let origin = report.origin(entry.key_position);
-            let issue = if let Some(code) = report.strict {
-                Issue::error(code, origin, format!("{path} is not known at this place"))
-            } else if report.weakens_restriction(&path, near) {
-                let message = format!("{path} is not known, and would restrict nothing");
-                Issue::error(codes::PROTECTION_LOST, origin, message)
-            } else {
-                let message = format!("{path} is not known and has no effect");
-                Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, origin, message)
+            let unknown = UnknownKey { mapping: self.node.position, entry, path: &path, near };
+            let issue = match (report.strict, keys::refusal(report, &unknown)) {
+                (Some(code), lost) => {
+                    let issue =
+                        Issue::error(code, origin, format!("{path} is not known at this place"));
+                    match lost {
+                        Some(lost) => issue.remedy(lost.remedy),
+                        None => issue.did_you_mean(near),
+                    }
+                }
+                (None, Some(lost)) => lost,
+                (None, None) => {
+                    let message = format!("{path} is not known and has no effect");
+                    Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, origin, message)
+                        .did_you_mean(near)
+                }
             };
-            report.push(issue.did_you_mean(near));
+            report.push(issue);
         }
     }
 }

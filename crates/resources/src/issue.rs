@@ -96,9 +96,10 @@ impl Issue {
     }
 }
 
-/// Makes a message that quotes a file safe to print: replaces control characters with blanks and truncates long text.
+/// Makes a message that quotes a file safe to print: hides passwords and keys, replaces control characters with blanks and truncates long text.
 pub(crate) fn printable(message: String) -> String {
     const CHARACTERS_MAX: usize = 400;
+    let message = crate::render::masked(&message);
     if message.len() <= CHARACTERS_MAX && !message.contains(char::is_control) {
         return message;
     }

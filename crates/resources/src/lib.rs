@@ -8,6 +8,7 @@
 //!   [`run_file::load`] a run file.
 //! - [`resolve()`] turns a component's references to secrets and environment into text; [`Settings`] and its
 //!   views read that text as durations, switches, topic scopes.
+//! - [`system`] looks up the names in the documents of several apps, and says which protections are in force.
 //! - [`type_catalog`] knows the component types there are and where the systems behind them are to be found.
 //! - [`codes`] lists what can be wrong; [`render()`] shows an issue with its line and a caret.
 //!
@@ -50,7 +51,9 @@ pub mod json;
 mod leaves;
 mod load;
 mod manifest;
+mod mention;
 mod metadata_keys;
+mod protection;
 mod render;
 mod report;
 mod resiliency;
@@ -60,6 +63,7 @@ pub mod saga;
 mod settings;
 pub mod spellings;
 mod subscription;
+pub mod system;
 mod topic_scopes;
 pub mod type_catalog;
 mod value;
@@ -77,8 +81,11 @@ pub use http_endpoint::{
 };
 pub use issue::{Issue, Origin, Severity};
 pub use leaves::{Leaf, leaves};
-pub use load::{Body, Other, Resource, check_together, load, load_configuration, parse};
+pub use load::{
+    Body, FilesVersion, Other, Resource, check_together, load, load_configuration, parse,
+};
 pub use manifest::{Manifest, manifests};
+pub use mention::Mentions;
 pub use metadata_keys::{MetadataKey, MetadataKeys, Support};
 pub use render::{excerpt, render};
 pub use resiliency::{

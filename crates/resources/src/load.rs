@@ -8,6 +8,8 @@ use crate::{
     fields::Report,
     http_endpoint::HttpEndpoint,
     issue::{Issue, Origin, Severity},
+    mention::{Mention, Noun},
+    protection::skipped,
     resiliency::Resiliency,
     resolve::EnvReader,
     saga::WorkflowResource,
@@ -18,22 +20,26 @@ use crate::{
     yaml::{self, Node, Position},
 };
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+mod folder;
 mod together;
 
+pub use folder::FilesVersion;
 pub use together::check_together;
 pub(crate) use together::overlap;
 
 /// The maximum size of a file in bytes.
 pub(crate) const FILE_BYTES_MAX: usize = 1024 * 1024;
-/// The maximum number of resource files in one folder.
-const FOLDER_FILES_MAX: usize = 4096;
+const TAKEN_FOR_TAG: &str =
+    "YAML takes the `!` before this for a tag: put the expression in quotes";
+/// How often files are read while they keep changing.
+const READS_MAX: usize = 20;
 
 /// One document.
 #[derive(Clone, Debug, PartialEq)]
@@ -60,6 +66,20 @@ impl Body {
             Self::Other(other) => &other.head,
         }
     }
+
+    pub(crate) fn head_mut(&mut self) -> &mut Head {
+        match self {
+            Self::Component(component) => &mut component.head,
+            Self::Configuration(configuration) => &mut configuration.head,
+            Self::Subscription(subscription) => &mut subscription.head,
+            Self::Resiliency(resiliency) => &mut resiliency.head,
+            Self::HttpEndpoint(endpoint) => &mut endpoint.head,
+            Self::WorkflowAccessPolicy(policy) => &mut policy.head,
+            Self::Workflow(workflow) => &mut workflow.head,
+            Self::Gateway(resource) => &mut resource.head,
+            Self::Other(other) => &mut other.head,
+        }
+    }
 }
 
 impl Resource {
@@ -78,6 +98,7 @@ impl Resource {
     /// A warning if the scopes miss the app only by letter case or punctuation, such as `Shop` or `"shop, pay"` for
     /// `shop`.
     #[must_use]
+    #[deprecated(note = "`system::System::findings` checks every name")]
     pub fn misspelt_scope(&self, app_id: &str) -> Option<Issue> {
         let Head { name, scopes, .. } = self.head();
         if scopes.iter().any(|scope| scope == app_id) {
@@ -130,42 +151,82 @@ pub struct Other {
     pub document: serde_json::Value,
 }
 
+impl Other {
+    /// The kind of a service level objective. A command stores those, and a folder is only where they are kept.
+    pub const SLO: &str = "SLO";
+}
+
 /// Reads every resource in `paths`: files as they are, folders one level deep in name order (`.yaml`, `.yml`, `.json`).
 /// A resource that cannot be read, or conflicts with an earlier one, is skipped and reported.
+/// All resources are from one version of the files: if one changes meanwhile, they are read again.
 #[must_use]
 pub fn load(paths: &[PathBuf]) -> (Vec<Resource>, Vec<Issue>) {
-    let (mut resources, mut issues) = (Vec::new(), Vec::new());
-    for path in paths {
-        let files = match files_in(path) {
-            Ok((files, skipped)) => {
-                issues.extend(skipped);
-                files
-            }
-            Err(issue) => {
-                issues.push(*issue);
-                continue;
-            }
-        };
-        for file in files {
-            match read_file(&file) {
-                // A folder often holds data in JSON too, such as the file of a local secret store.
-                Ok(source) if has_extension(&file, &["json"]) && !mentions_api_version(&source) => {
-                }
-                Ok(source) if is_blank(&source) => {
-                    let (code, origin) = (codes::NOT_A_RESOURCE, Origin::file(&file));
-                    issues.push(Issue::new(Severity::Warning, code, origin, "the file is empty"));
-                }
-                Ok(source) => {
-                    let (more, problems) = parse(&file, &source);
-                    resources.extend(more);
-                    issues.extend(problems);
-                }
-                Err(issue) => issues.push(*issue),
+    for _ in 0..READS_MAX {
+        let version = FilesVersion::of(paths);
+        let mut issues = Vec::new();
+        let mut resources = Vec::new();
+        for path in paths {
+            for file in folder::files_at(path, &mut issues) {
+                resources.extend(load_file(&file, &mut issues));
             }
         }
+        if version.is_current() {
+            issues.extend(check_together(&mut resources));
+            return (resources, issues);
+        }
     }
-    issues.extend(check_together(&mut resources));
-    (resources, issues)
+    let changing = |path: &PathBuf| {
+        let issue = Issue::error(
+            codes::FILE_UNREADABLE,
+            Origin::file(path),
+            "the files keep changing while they are read",
+        );
+        issue.remedy("Keep files that a program writes in another folder.")
+    };
+    (Vec::new(), paths.iter().map(changing).collect())
+}
+
+fn load_file(file: &folder::ListedFile, issues: &mut Vec<Issue>) -> Vec<Resource> {
+    let path = &file.path;
+    match read_from(path, File::open(&file.content)) {
+        Ok(source) if file.is_misnamed => issues.push(misnamed(path, &source)),
+        // A folder often holds data in JSON too, such as the file of a local secret store.
+        Ok(source) if folder::has_extension(path, &["json"]) && !mentions_api_version(&source) => {}
+        Ok(source) if is_blank(&source) => {
+            issues.push(Issue::new(
+                Severity::Warning,
+                codes::NOT_A_RESOURCE,
+                Origin::file(path),
+                "the file is empty",
+            ));
+        }
+        Ok(source) => {
+            let (resources, problems) = parse(path, &source);
+            issues.extend(problems);
+            return resources;
+        }
+        Err(issue) => issues.push(*issue),
+    }
+    Vec::new()
+}
+
+/// The issue of a file that is skipped, although its extension is nearly that of a resource file.
+fn misnamed(path: &Path, source: &[u8]) -> Issue {
+    let origin = Origin::file(path);
+    let message = format!(
+        "the file is skipped: its name ends in .{}",
+        path.extension().unwrap_or_default().display()
+    );
+    let trees = trees(&mut Report::new(path), source, None);
+    match trees.iter().find_map(|tree| skipped::protection_in(&tree.root)) {
+        Some(protection) => Issue::error(
+            codes::PROTECTION_SKIPPED,
+            origin,
+            format!("{message}. It has the protection {protection}"),
+        )
+        .remedy(codes::PASSED_OVER.remedy),
+        None => Issue::new(Severity::Warning, codes::PASSED_OVER, origin, message),
+    }
 }
 
 /// Reads the documents of one file that is already in memory. Unlike [`load`] it does not compare resources with each
@@ -175,7 +236,10 @@ pub fn parse(file: &Path, source: &[u8]) -> (Vec<Resource>, Vec<Issue>) {
     let mut report = Report::new(file);
     let trees = trees(&mut report, source, None);
     let base = Configuration::default();
-    let resources = trees.iter().filter_map(|tree| tree.read(&mut report, &base)).collect();
+    let mut resources = Vec::new();
+    for tree in &trees {
+        resources.extend(tree.read(&mut report, &base, !resources.is_empty()));
+    }
     (resources, report.into_issues())
 }
 
@@ -204,19 +268,35 @@ impl Configuration {
     pub fn read_file(&mut self, file: &Path, source: &[u8], env: &EnvReader<'_>) -> Vec<Issue> {
         let mut report = Report::new(file);
         let mut found = false;
+        let mut left_out = Vec::new();
         for tree in trees(&mut report, source, Some(env)) {
-            match tree.read(&mut report, self) {
+            match tree.read(&mut report, self, found) {
                 Some(Resource { body: Body::Configuration(read), .. }) => {
                     found = true;
                     *self = *read;
                 }
                 Some(resource) => {
+                    if let Some(protection) = skipped::protection_in(&tree.root) {
+                        left_out.push((resource.origin.clone(), protection));
+                    }
                     let message = "this is not a Configuration, so it is left out here";
                     let code = codes::NOT_CONFIGURATION;
                     report.push(Issue::new(Severity::Warning, code, resource.origin, message));
                 }
                 None => {}
             }
+        }
+        // The same file may be among the resources too. Only the whole system shows that.
+        for (origin, protection) in left_out {
+            let name = protection.to_owned();
+            self.head.mentions.0.push(Mention {
+                noun: Noun::Document,
+                name,
+                within: None,
+                key: "",
+                origin,
+                denies: true,
+            });
         }
         if !found && report.errors() == 0 {
             let message = "the file holds no document of kind Configuration";
@@ -234,9 +314,26 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// Reads the resource; a configuration is merged into `base`.
-    fn read(&self, report: &mut Report, base: &Configuration) -> Option<Resource> {
-        document::read(report, &self.root, base).filter(|_| self.is_valid)
+    /// Reads the resource; a configuration is merged into `base`. `follows_resource` is whether its file has had one.
+    fn read(
+        &self,
+        report: &mut Report,
+        base: &Configuration,
+        follows_resource: bool,
+    ) -> Option<Resource> {
+        let errors = report.errors();
+        let resource = document::read(report, &self.root, base);
+        if resource.is_none() && report.errors() == errors {
+            let cut_off =
+                || follows_resource.then(|| skipped::protection_in_fragment(&self.root)).flatten();
+            if let Some(protection) = skipped::protection_in(&self.root).or_else(cut_off) {
+                let message = format!(
+                    "this document would be skipped, and with it the protection {protection}"
+                );
+                report.error(codes::PROTECTION_SKIPPED, self.root.position, message);
+            }
+        }
+        resource.filter(|_| self.is_valid)
     }
 }
 
@@ -267,6 +364,7 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
         }))
     };
     let mut trees = Vec::new();
+    let mut altered = BTreeMap::new();
     for document in yaml::documents(&text, &mut expand) {
         let errors = report.errors();
         for syntax_error in document.syntax_errors {
@@ -274,12 +372,16 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
             if syntax_error.code == codes::TAG_IGNORED
                 && document.root.as_deref().is_some_and(is_of_sagas)
             {
-                let message =
-                    "YAML takes the `!` before this for a tag: put the expression in quotes";
-                report.error(codes::BAD_EXPRESSION, syntax_error.position, message);
+                report.error(codes::BAD_EXPRESSION, syntax_error.position, TAKEN_FOR_TAG);
             } else if hidden
                 || [codes::TAG_IGNORED, codes::CURLY_QUOTES].contains(&syntax_error.code)
             {
+                let how = if syntax_error.code == codes::TAG_IGNORED {
+                    TAKEN_FOR_TAG
+                } else {
+                    &syntax_error.message
+                };
+                altered.insert(syntax_error.position, how.to_owned());
                 report.warn(syntax_error.code, syntax_error.position, syntax_error.message);
             } else {
                 report.error(syntax_error.code, syntax_error.position, syntax_error.message);
@@ -290,8 +392,10 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
     }
     for (position, name) in unset {
         let message = format!("the environment variable {name} is not set, so this is empty");
+        altered.insert(position, message.clone());
         report.warn(codes::ENV_NOT_SET, position, message);
     }
+    report.altered = Arc::new(altered);
     trees
 }
 
@@ -323,54 +427,6 @@ fn expanded(text: &str, lookup: &mut dyn FnMut(&str) -> String) -> String {
     }
     done.push_str(rest);
     done
-}
-
-/// The resource files at a path, and warnings about files that are skipped for their extension.
-fn files_in(path: &Path) -> Result<(Vec<PathBuf>, Vec<Issue>), Box<Issue>> {
-    let unreadable = |error: &std::io::Error| unreadable(path, error);
-    if !std::fs::metadata(path).map_err(|error| unreadable(&error))?.is_dir() {
-        return Ok((vec![path.to_owned()], Vec::new()));
-    }
-    let (mut files, mut skipped) = (Vec::new(), Vec::new());
-    for entry in std::fs::read_dir(path).map_err(|error| unreadable(&error))? {
-        let file = entry.map_err(|error| unreadable(&error))?.path();
-        if is_left_by_a_program(&file) {
-            continue;
-        }
-        let resource = has_extension(&file, &EXTENSIONS);
-        // Windows hides the `.txt` that its editor adds.
-        if has_extension(&file, &["txt"]) && has_extension(&file.with_extension(""), &EXTENSIONS) {
-            let message = "the file is skipped: its name ends in .txt";
-            let (code, origin) = (codes::PASSED_OVER, Origin::file(&file));
-            skipped.push(Issue::new(Severity::Warning, code, origin, message));
-        }
-        // Follows links, because that is how folders of mounted configuration are made.
-        if resource && std::fs::metadata(&file).is_ok_and(|meta| meta.is_file()) {
-            files.push(file);
-        }
-    }
-    if files.len() > FOLDER_FILES_MAX {
-        let message = format!("the folder holds more than {FOLDER_FILES_MAX} resource files");
-        let code = codes::FILE_TOO_LARGE;
-        return Err(Box::new(Issue::error(code, Origin::file(path), message)));
-    }
-    files.sort();
-    Ok((files, skipped))
-}
-
-/// Whether `file` is a companion of a resource file that keeps its extension: the attributes that macOS stores on other
-/// file systems and in archives, or the lock file of an editor.
-fn is_left_by_a_program(file: &Path) -> bool {
-    let name = file.file_name().unwrap_or_default().as_encoded_bytes();
-    ["._", ".#", ".~", "~$"].iter().any(|prefix| name.starts_with(prefix.as_bytes()))
-}
-
-/// The extensions of resource files.
-const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
-
-fn has_extension(file: &Path, extensions: &[&str]) -> bool {
-    let extension = file.extension().unwrap_or_default();
-    extensions.iter().any(|ending| extension.eq_ignore_ascii_case(ending))
 }
 
 /// Reads a file, up to one byte more than the limit, which is enough to detect that it is too large.

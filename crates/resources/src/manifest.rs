@@ -104,10 +104,7 @@ fn write(out: &mut String, value: &Value, old: Option<&Node>, indent: usize, aft
 }
 
 fn entries(node: Option<&Node>) -> &[yaml::Entry] {
-    match node.map(|node| &node.value) {
-        Some(yaml::Value::Map(entries)) => entries,
-        _ => &[],
-    }
+    node.map_or(&[], Node::entries)
 }
 
 fn name(node: &Node) -> Value {

@@ -6,18 +6,10 @@
 use crate::{
     codes,
     issue::{Issue, Severity},
+    protection::declared,
     settings::Settings,
     spellings::{self, nearest},
 };
-
-/// Settings that restrict access or encrypt data: ignoring a misspelt one would weaken that protection.
-const PROTECTIONS: [&str; 5] = [
-    "allowedTopics",
-    "primaryEncryptionKey",
-    "protectedTopics",
-    "publishingScopes",
-    "subscriptionScopes",
-];
 
 /// What becomes of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +91,7 @@ impl MetadataKeys {
             let Some(key) = self.keys.iter().find(|key| key.is(&entry.name)) else {
                 let near = nearest(&entry.name, self.keys.iter().flat_map(|k| k.names.split(' ')));
                 let (severity, code) = match near {
-                    Some(near) if PROTECTIONS.contains(&near) => {
+                    Some(near) if declared::entry(&component.type_name, near).is_some() => {
                         (Severity::Error, codes::PROTECTION_LOST)
                     }
                     None if !self.is_complete => continue,

@@ -31,11 +31,27 @@ pub fn excerpt(origin: &Origin, source: &str) -> Option<String> {
     Some(format!("{number} | {line}\n{margin} | {caret}"))
 }
 
+/// `text` with stars in place of the logins in URLs and of hexadecimal keys. Every character stays in its column.
+pub(crate) fn masked(text: &str) -> String {
+    /// The digits of the shortest encryption key, less a few for one that was cut off.
+    const KEY_DIGITS_MIN: usize = 28;
+    let logins = text.split("://").skip(1).filter_map(|rest| {
+        let url = rest.split([' ', '"']).next()?;
+        Some(url.rsplit_once('@')?.0).filter(|login| login.contains(':'))
+    });
+    let keys = text
+        .split(|c: char| !c.is_ascii_hexdigit())
+        .filter(|digits| digits.len() >= KEY_DIGITS_MIN);
+    logins.chain(keys).fold(text.to_owned(), |text, secret| {
+        text.replace(secret, &"*".repeat(secret.chars().count()))
+    })
+}
+
 /// The line's text, and the caret's column and length.
 fn marked(origin: &Origin, source: &str) -> Option<(String, usize, usize)> {
     let index = usize::try_from(origin.line.checked_sub(1)?).ok()?;
     let column = usize::try_from(origin.column.saturating_sub(1)).ok()?;
-    let line: Vec<char> = source.lines().nth(index)?.chars().collect();
+    let line: Vec<char> = masked(source.lines().nth(index)?).chars().collect();
     let column = column.min(line.len());
     // Of a long line, show the part around the caret.
     let start = if column < WIDTH { 0 } else { column - WIDTH / 2 };
@@ -65,6 +81,15 @@ mod tests {
              \x20 --> dir/store.yaml:7:3\n\
              \x20  |\n 7 |   verison: v1\n   |   ^^^^^^^\n\
              \x20 help: Did you mean version?\n"
+        );
+    }
+
+    #[test]
+    fn passwords_and_keys_are_hidden() {
+        let line = "{url: http://ann:p@ss@host/a, value: 000102030405060708090a0b0c0d0e0f}";
+        assert_eq!(
+            super::masked(line),
+            format!("{{url: http://********@host/a, value: {}}}", "*".repeat(32))
         );
     }
 

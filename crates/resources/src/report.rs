@@ -1,13 +1,15 @@
-//! Collects the diagnostics of one file, and tracks which mistakes would weaken a restriction that the file sets.
+//! Collects the diagnostics of one file, and what its readers need to know about the current document.
 
 use crate::{
     codes::Code,
     issue::{Issue, Origin, Severity},
+    mention::{Mention, Noun},
+    protection::Protections,
     yaml::Position,
 };
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-/// The maximum number of issues kept for one file; further ones are dropped.
+/// The maximum number of warnings, and of errors, kept for one file; further ones are dropped.
 const ISSUES_MAX: usize = 200;
 
 /// The issues of one file.
@@ -16,38 +18,53 @@ pub(crate) struct Report {
     file: Arc<Path>,
     issues: Vec<Issue>,
     errors: usize,
-    /// The parts of the document being read that restrict access: ignoring a key in them would weaken a restriction.
-    protections: &'static [&'static str],
+    /// The protections of the document that is being read.
+    pub(crate) protections: Protections,
+    /// The names that it refers to.
+    pub(crate) mentions: Vec<Mention>,
+    /// The scalars that were not read as they are written, and why.
+    pub(crate) altered: Arc<BTreeMap<Position, String>>,
     /// The code with which every unknown field is an error, if it is one.
     pub(crate) strict: Option<&'static Code>,
 }
 
 impl Report {
     pub(crate) fn new(file: &Path) -> Self {
-        Self { file: file.into(), issues: Vec::new(), errors: 0, protections: &[], strict: None }
+        Self {
+            file: file.into(),
+            issues: Vec::new(),
+            errors: 0,
+            protections: Protections::default(),
+            mentions: Vec::new(),
+            altered: Arc::default(),
+            strict: None,
+        }
     }
 
-    /// Sets the parts of the document that is read next that restrict access.
-    pub(crate) fn protect(&mut self, parts: &'static [&'static str]) {
-        self.protections = parts;
+    /// An empty report on the same file.
+    pub(crate) fn apart(&self) -> Self {
+        Self { altered: Arc::clone(&self.altered), ..Self::new(&self.file) }
     }
 
-    /// Whether ignoring the unknown field at `path` would weaken a restriction. `near` is the known name that it
-    /// resembles.
-    pub(crate) fn weakens_restriction(&self, path: &str, near: Option<&str>) -> bool {
-        let parent = path.rsplit_once('.').map_or("", |(parent, _)| parent);
-        let intended_path = match (parent, near) {
-            // For any kind: without its scopes a resource applies to every app.
-            ("", Some("scopes")) => return true,
-            ("", Some("spec")) => return !self.protections.is_empty(),
-            (_, Some(near)) => format!("{parent}.{near}"),
-            (_, None) => path.to_owned(),
-        };
-        let within = |part: &&str| {
-            let rest = intended_path.strip_prefix(*part);
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
-        };
-        self.protections.iter().any(within)
+    /// Records that the document refers to `name` under `key`.
+    pub(crate) fn mention(
+        &mut self,
+        noun: Noun,
+        name: &str,
+        key: &'static str,
+        position: Position,
+    ) -> &mut Mention {
+        let origin = self.origin(position);
+        let index = self.mentions.len();
+        self.mentions.push(Mention {
+            noun,
+            name: name.to_owned(),
+            within: None,
+            key,
+            origin,
+            denies: false,
+        });
+        &mut self.mentions[index]
     }
 
     /// The issues, sorted by position.
@@ -66,8 +83,10 @@ impl Report {
     }
 
     pub(crate) fn push(&mut self, issue: Issue) {
-        self.errors += usize::from(issue.severity == Severity::Error);
-        if self.issues.len() < ISSUES_MAX {
+        let is_error = issue.severity == Severity::Error;
+        self.errors += usize::from(is_error);
+        // Warnings must not crowd out an error: its document would be dropped without a refusal.
+        if self.issues.len() < ISSUES_MAX || is_error && self.errors <= ISSUES_MAX {
             self.issues.push(issue);
         }
     }

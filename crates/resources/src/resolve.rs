@@ -5,9 +5,13 @@ use crate::{
     component::Component,
     http_endpoint::{ClientTls, HttpEndpoint},
     issue::{Issue, Severity},
+    protection::declared,
     value::{NamedValue, ValueSource},
 };
 use std::collections::BTreeMap;
+
+/// The end of the warning about a reference that cannot be resolved.
+const EMPTY_NOW: &str = "; it is empty now";
 
 /// Fetches a field of a secret: `(store, name, key)`. The error is a sentence.
 pub type SecretReader<'a> = dyn Fn(&str, &str, &str) -> Result<String, String> + 'a;
@@ -17,14 +21,34 @@ pub type EnvReader<'a> = dyn Fn(&str) -> Option<String> + 'a;
 
 /// A component's settings by name as written, with every reference replaced by its value. A reference that cannot be
 /// resolved becomes empty and gets a warning: a secret store that failed or is not named, an environment variable that
-/// [may not be read](is_runtime_secret) or is not set.
+/// [may not be read](is_runtime_secret) or is not set. For a setting that protects something, that is an error, and so
+/// is a reference to an empty value.
 #[must_use]
 pub fn resolve(
     component: &Component,
     secrets: &SecretReader<'_>,
     env: &EnvReader<'_>,
 ) -> (BTreeMap<String, String>, Vec<Issue>) {
-    resolve_all(&component.metadata, component.secret_store.as_deref(), secrets, env)
+    let (values, mut issues) =
+        resolve_all(&component.metadata, component.secret_store.as_deref(), secrets, env);
+    for entry in
+        component.metadata.iter().filter(|entry| !matches!(entry.value, ValueSource::Literal(_)))
+    {
+        let Some(setting) = declared::entry(&component.type_name, &entry.name) else { continue };
+        if let Some(issue) = issues.iter_mut().find(|issue| issue.origin == entry.origin) {
+            issue.severity = Severity::Error;
+            issue.message =
+                issue.message.replace(EMPTY_NOW, "; without it the component is not protected");
+        } else if setting.needs_referred_value() && values[&entry.name].trim().is_empty() {
+            let message = format!("{} cannot be used: the secret or variable is empty", entry.name);
+            issues.push(
+                setting
+                    .refusal(entry.origin.clone(), message)
+                    .remedy("Give the secret or variable a value."),
+            );
+        }
+    }
+    (values, issues)
 }
 
 /// Resolves an endpoint's headers, as for a component's settings.
@@ -100,7 +124,7 @@ fn resolve_one(
     env: &EnvReader<'_>,
 ) -> Result<String, Issue> {
     let issue = |code, message: String| {
-        let message = format!("{message}; it is empty now");
+        let message = format!("{message}{EMPTY_NOW}");
         Issue::new(Severity::Warning, code, entry.origin.clone(), message)
     };
     let wanted = &entry.name;

@@ -134,17 +134,18 @@ impl<'a> Settings<'a> {
     /// # Errors
     /// When they are malformed.
     pub fn topic_scopes(&self) -> Result<TopicScopes, Issue> {
-        let scopes = |name: &'static str| {
-            let parsed = parse_scopes(self.text(name).unwrap_or_default());
-            parsed.map_err(|reason| {
-                self.issue(codes::BAD_TOPIC_SCOPES, name, &format!("is malformed: {reason}"))
-            })
+        let text = |name| self.text(name).unwrap_or_default();
+        let malformed = |name, why| {
+            self.issue(codes::BAD_TOPIC_SCOPES, name, &format!("is malformed: it {why}"))
         };
+        let scopes = |name| parse_scopes(text(name)).map_err(|why| malformed(name, why));
+        let topics =
+            |name, denies| parse_topics(text(name), denies).map_err(|why| malformed(name, why));
         Ok(TopicScopes {
             publishing: scopes("publishingScopes")?,
             subscription: scopes("subscriptionScopes")?,
-            allowed: parse_topics(self.text("allowedTopics").unwrap_or_default()),
-            protected: parse_topics(self.text("protectedTopics").unwrap_or_default()),
+            allowed: topics("allowedTopics", false)?,
+            protected: topics("protectedTopics", true)?,
         })
     }
 }
@@ -157,7 +158,7 @@ mod tests {
 
     fn component(entries: &[(&str, &str)]) -> Component {
         let mut source = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: c}\n\
-                          spec:\n  type: state.redis\n  metadata:\n"
+                          spec:\n  type: pubsub.redis\n  metadata:\n"
             .to_owned();
         for (name, value) in entries {
             source.push_str(&format!("  - {{name: {name}, value: '{value}'}}\n"));
@@ -204,7 +205,10 @@ mod tests {
     fn brokers() {
         let scopes = with(&[("publishingScopes", "a=t")], |s| s.topic_scopes()).unwrap();
         assert!(scopes.can_publish("a", "t") && !scopes.can_publish("a", "u"));
-        let issue = with(&[("subscriptionScopes", "a")], |s| s.topic_scopes()).unwrap_err();
+        // A value from a secret store is seen only now.
+        let component = component(&[("subscriptionScopes", "a=t")]);
+        let values = [("subscriptionScopes".to_owned(), "a".to_owned())].into();
+        let issue = Settings::new(&component, &values).topic_scopes().unwrap_err();
         assert_eq!((issue.code, issue.origin.line), ("OUTR-0131", 7));
     }
 }

@@ -4,6 +4,7 @@ use crate::{
     codes,
     fields::{Fields, Report},
     issue::{Issue, Origin, Severity},
+    mention::Noun,
     spellings::nearest,
     value::Head,
 };
@@ -107,6 +108,10 @@ impl Subscription {
             let origin = report.origin(spec.position_of("topic"));
             let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
             report.push(issue.remedy("Subscribe to each topic by its name."));
+        }
+        spec.mention(report, "pubsubname", Noun::PUBSUB);
+        for key in ["topic", "deadLetterTopic"] {
+            spec.mention_within(report, key, Noun::Topic, Some(&subscription.pubsub_name));
         }
         misspelt_options(report, &spec);
         spec.finish_spec(report);

@@ -5,7 +5,9 @@
 
 mod fuzz;
 mod good;
+mod protections;
 mod schema;
+mod system;
 mod together;
 mod typos;
 

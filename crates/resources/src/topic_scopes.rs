@@ -1,5 +1,13 @@
 //! Which app may publish and subscribe to which topics of a broker.
 
+use crate::{
+    mention::Noun,
+    protection::{
+        Item,
+        lists::{self, BadItem},
+    },
+};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The four scoping settings of a broker.
@@ -40,27 +48,65 @@ impl TopicScopes {
     }
 }
 
-/// Reads `app1=t1,t2;app2=t3`. An app without topics may use none; an app given twice is an error, because Dapr would
-/// count only one of the two.
-pub(crate) fn parse_scopes(text: &str) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
-    let mut scopes = BTreeMap::new();
-    for part in text.split(';').map(str::trim).filter(|part| !part.is_empty()) {
-        let (app, topics) =
-            part.split_once('=').ok_or_else(|| format!("\"{part}\" has no equals sign"))?;
-        let app = app.trim();
-        if app.is_empty() {
-            return Err(format!("\"{part}\" names no app"));
-        }
-        if scopes.insert(app.to_owned(), parse_topics(topics)).is_some() {
-            return Err(format!("the app {app} is given twice"));
+const TOPIC: Item = Item::Name(Noun::Topic);
+
+/// Why topic scopes cannot be read. The messages follow "it".
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum BadScopes {
+    #[error("has no equals sign in \"{0}\"")]
+    NoEqualsSign(String),
+    /// Dapr would count only one of the two.
+    #[error("names the app {0} twice")]
+    Twice(String),
+    #[error(transparent)]
+    Item(#[from] BadItem),
+}
+
+/// Reads `app1=t1,t2;app2=t3`, or the same as a list, a mapping or lines. An app without topics may use none.
+pub(crate) fn parse_scopes(text: &str) -> Result<BTreeMap<String, BTreeSet<String>>, BadScopes> {
+    let mut scopes = BTreeMap::<String, BTreeSet<String>>::new();
+    for part in flattened(text).split([';', '\n']) {
+        // A bare word after a semicolon is refused: it could be an app or a topic. After a comma it is a topic.
+        let mut app = None;
+        for piece in lists::pieces(part) {
+            let topic = match piece.split_once('=') {
+                Some((name, topic)) => {
+                    let name = lists::checked(name.trim(), Item::Name(Noun::App))?;
+                    if scopes.insert(name.clone(), BTreeSet::new()).is_some() {
+                        return Err(BadScopes::Twice(name));
+                    }
+                    app = Some(name);
+                    topic
+                }
+                None => &piece,
+            };
+            let topics = app.as_ref().and_then(|app| scopes.get_mut(app));
+            topics
+                .ok_or_else(|| BadScopes::NoEqualsSign(piece.clone()))?
+                .extend(lists::split(topic, TOPIC, false)?);
         }
     }
     Ok(scopes)
 }
 
-/// Reads `t1,t2`.
-pub(crate) fn parse_topics(text: &str) -> BTreeSet<String> {
-    text.split(',').map(str::trim).filter(|topic| !topic.is_empty()).map(str::to_owned).collect()
+/// Scopes that were written as a YAML list or mapping, which arrive as JSON, in the form with semicolons.
+fn flattened(text: &str) -> String {
+    let grant = |(app, topics): (&String, &Value)| {
+        format!("{app}={}", lists::pieces(&lists::plain(topics)).join(","))
+    };
+    let parts: Vec<String> = match serde_json::from_str(text) {
+        Ok(Value::Array(items)) => {
+            items.iter().map(|item| flattened(&lists::plain(item))).collect()
+        }
+        Ok(Value::Object(apps)) => apps.iter().map(grant).collect(),
+        _ => return text.to_owned(),
+    };
+    parts.join(";")
+}
+
+/// Reads a list of topics. `denies` is as for [`lists::split`].
+pub(crate) fn parse_topics(text: &str, denies: bool) -> Result<BTreeSet<String>, BadScopes> {
+    Ok(lists::split(text, TOPIC, denies)?.into_iter().collect())
 }
 
 #[cfg(test)]
@@ -72,8 +118,8 @@ mod tests {
         let scopes = TopicScopes {
             publishing: parse_scopes("app1=t1, t2 ; app2=").unwrap(),
             subscription: parse_scopes("app1=t1").unwrap(),
-            allowed: parse_topics("t1,t2,secret"),
-            protected: parse_topics("secret"),
+            allowed: parse_topics("t1,t2,secret", false).unwrap(),
+            protected: parse_topics("secret", true).unwrap(),
         };
         assert!(scopes.can_publish("app1", "t1"));
         assert!(scopes.can_publish("app1", "t2"));
@@ -89,10 +135,31 @@ mod tests {
     }
 
     #[test]
+    fn every_spelling_is_the_same_scopes() {
+        for text in [
+            "a=t,u,b=",
+            "a = t, u\nb =\n",
+            "- a=t,u\n- b=",
+            r#"["a=t,u","b="]"#,
+            r#"{"a":["t","u"],"b":null}"#,
+        ] {
+            assert_eq!(parse_scopes(text).unwrap(), parse_scopes("a=t,u;b=").unwrap(), "{text}");
+        }
+    }
+
+    #[test]
     fn refusals() {
-        assert_eq!(parse_scopes("app1").unwrap_err(), "\"app1\" has no equals sign");
-        assert_eq!(parse_scopes("=t").unwrap_err(), "\"=t\" names no app");
-        assert_eq!(parse_scopes("a=t;a=u").unwrap_err(), "the app a is given twice");
+        for (text, why) in [
+            ("app1", "no equals sign in \"app1\""),
+            ("a=t;u,b=v", "no equals sign in \"u\""),
+            ("=t", "it is empty"),
+            ("a=t;a=u", "the app a twice"),
+            ("a=t b=u", "'=' cannot be a part"),
+            ("*=", "wildcard"),
+        ] {
+            let message = parse_scopes(text).unwrap_err().to_string();
+            assert!(message.contains(why), "{text}: {message}");
+        }
         assert!(parse_scopes("").unwrap().is_empty());
     }
 }

@@ -6,6 +6,7 @@ use crate::{
     fields::{Fields, Report},
     issue::{Issue, Origin},
     json::Json,
+    mention::Mentions,
     yaml::{Node, Value},
 };
 use std::{collections::BTreeMap, fmt};
@@ -35,6 +36,8 @@ pub struct Head {
     pub annotations: BTreeMap<String, String>,
     /// `scopes`: the app ids that may use the resource; empty means all.
     pub scopes: Vec<String>,
+    /// The names in the document, for [`crate::system`].
+    pub mentions: Mentions,
 }
 
 impl Head {
@@ -182,7 +185,7 @@ pub(crate) fn value_source(report: &mut Report, fields: &mut Fields<'_>) -> Opti
 }
 
 /// A value as the text a component gets: scalars as written, lists and mappings as compact JSON.
-fn text(node: &Node) -> String {
+pub(crate) fn text(node: &Node) -> String {
     match &node.value {
         Value::Scalar(scalar) => scalar.text.clone(),
         Value::List(_) | Value::Map(_) => exact(node).to_string(),

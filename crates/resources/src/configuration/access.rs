@@ -121,6 +121,24 @@ pub struct Operation {
     pub action: Action,
 }
 
+impl Operation {
+    /// Whether it certainly matches every call that `other` matches.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        let has_all_verbs = self.verbs.is_empty() || self.verbs.iter().any(|verb| verb == "*");
+        let has_its_verbs =
+            !other.verbs.is_empty() && other.verbs.iter().all(|verb| self.verbs.contains(verb));
+        if !has_all_verbs && !has_its_verbs {
+            return false;
+        }
+        let below = self.name.strip_suffix("/**");
+        let mut others = other.name.split('/');
+        let begins_alike = below.unwrap_or(&self.name).split('/').all(|own| {
+            others.next().is_some_and(|other| own == other || own == "*" && other != "**")
+        });
+        begins_alike && (below.is_some() || others.next().is_none())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Action, ApiAccess, ApiProtocol, ApiRule, SecretScope};

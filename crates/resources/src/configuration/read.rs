@@ -9,10 +9,11 @@ use crate::{
     codes,
     fields::{Fields, Report},
     issue::{Issue, Severity},
+    protection::keys::refuse_swallowed,
     spellings::nearest,
     value::Head,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const ACTIONS: [(&str, Action); 2] = [("allow", Action::Allow), ("deny", Action::Deny)];
 
@@ -45,11 +46,7 @@ impl Configuration {
             let control = &mut self.access_control;
             set(&mut control.default_action, fields.choice(report, "defaultAction", &ACTIONS));
             set(&mut control.trust_domain, fields.string(report, "trustDomain"));
-            let policies = fields.objects(report, "policies");
-            let read = |all: Vec<Fields<'_>>| {
-                all.into_iter().map(|entry| read_app_policy(report, entry)).collect()
-            };
-            set(&mut control.policies, policies.map(read));
+            set(&mut control.policies, read_app_policies(report, fields));
         });
         section(report, spec, "httpPipeline", |report, fields| {
             set(&mut self.http_pipeline, read_handlers(report, fields));
@@ -61,8 +58,10 @@ impl Configuration {
             let resolution = &mut self.name_resolution;
             set(&mut resolution.component, fields.string(report, "component"));
             set(&mut resolution.version, fields.string(report, "version"));
-            let configuration = fields.get("configuration").map(|node| node.to_json());
-            set(&mut resolution.configuration, configuration);
+            if let Some(node) = fields.get("configuration") {
+                refuse_swallowed(report, node, &fields.path_of("configuration"));
+                resolution.configuration = Some(node.to_json());
+            }
         });
         section(report, spec, "tracing", |report, fields| {
             read_tracing(report, fields, &mut self.tracing);
@@ -230,13 +229,53 @@ fn read_secret_scopes(report: &mut Report, fields: &mut Fields<'_>) -> Option<Ve
     Some(scopes)
 }
 
+fn read_app_policies(report: &mut Report, fields: &mut Fields<'_>) -> Option<Vec<AppPolicy>> {
+    let mut policies = Vec::<AppPolicy>::new();
+    let mut first_of_caller = BTreeMap::new();
+    for entry in fields.objects(report, "policies")? {
+        let origin = report.origin(entry.position());
+        let policy = read_app_policy(report, entry);
+        let caller = [&policy.app_id, &policy.namespace, &policy.trust_domain].map(String::clone);
+        let first = *first_of_caller.entry(caller).or_insert(policies.len());
+        if policies.get(first).is_some_and(|first| *first != policy) {
+            let message = format!(
+                "the caller {} has two policies, and the second would never apply",
+                policy.app_id
+            );
+            report.push(
+                Issue::error(codes::PROTECTION_VOID, origin, message)
+                    .remedy("Join the two policies."),
+            );
+        }
+        policies.push(policy);
+    }
+    Some(policies)
+}
+
 fn read_app_policy(report: &mut Report, mut fields: Fields<'_>) -> AppPolicy {
     let app_id = fields.required(report, "appId");
     let default_action = fields.choice(report, "defaultAction", &ACTIONS);
     let trust_domain = fields.required(report, "trustDomain");
     let namespace = fields.required(report, "namespace");
-    let operations = fields.objects(report, "operations").unwrap_or_default();
-    let operations = operations.into_iter().map(|f| read_operation(report, f)).collect();
+    let mut operations = Vec::<Operation>::new();
+    for entry in fields.objects(report, "operations").unwrap_or_default() {
+        let origin = report.origin(entry.position());
+        let operation = read_operation(report, entry);
+        if operation.action == Action::Deny
+            && let Some(earlier) = operations.iter().find(|earlier| earlier.covers(&operation))
+            && earlier.action == Action::Allow
+        {
+            let message = format!(
+                "{} is never denied: {} comes first and allows it",
+                operation.name, earlier.name
+            );
+            let issue = Issue::error(codes::PROTECTION_VOID, origin, message);
+            report.push(issue.remedy(
+                "The first operation that matches decides, so put the narrower one first.",
+            ));
+        }
+        operations.push(operation);
+    }
     fields.finish(report);
     AppPolicy { app_id, default_action, trust_domain, namespace, operations }
 }

@@ -3,6 +3,7 @@
 use super::wrong;
 use crate::{
     fields::{Fields, Report},
+    mention::Noun,
     saga::{Expression, Template},
 };
 use serde_json::Value;
@@ -95,6 +96,7 @@ impl Composition {
 impl Part {
     fn read(report: &mut Report, fields: &mut Fields<'_>, name: &str) -> Self {
         let (get, app) = (fields.required(report, "get"), fields.required(report, "app"));
+        fields.mention(report, "app", Noun::Callee);
         if !get.starts_with('/') || get.contains("/{") || get.contains("={") {
             wrong(
                 report,

@@ -30,6 +30,8 @@ pub struct Filters {
     pub cors: Option<Cors>,
     /// The name of the `RoutePolicy`.
     pub policy: Option<String>,
+    /// Whether they are written as `filters: []`.
+    pub is_empty_list: bool,
 }
 
 /// Changes of headers.
@@ -103,6 +105,7 @@ impl Filters {
                 filter.missing(report, field);
             }
         });
+        all.is_empty_list = seen.is_empty() && owner.has("filters");
         all
     }
 

@@ -16,7 +16,10 @@ use crate::{
     Head, Issue, Origin, codes,
     fields::{Fields, Report},
     load::{Body, Resource},
+    mention::Mentions,
+    protection,
     saga::API_VERSION,
+    spellings::{is_slip, nearest},
     yaml::Node,
 };
 use std::net::IpAddr;
@@ -80,21 +83,62 @@ impl GatewayResource {
     }
 }
 
-/// `None` if the document is of another kind.
-pub(crate) fn read(origin: Origin, root: &Node) -> Option<Resource> {
-    let mut own = Report::new(&origin.file);
+/// The kinds of the Gateway API that are served.
+const STANDARD_KINDS: [&str; 3] = ["Gateway", "HTTPRoute", "GRPCRoute"];
+
+/// Whether `root` is a route with one of our policies, whatever its `apiVersion` and `kind` say.
+pub(crate) fn is_guarded_route(root: &Node) -> bool {
+    let is_ours = |reference: &Node| {
+        reference.get("kind").and_then(Node::text).is_none_or(|kind| is_slip(kind, "RoutePolicy"))
+    };
+    let rules = root.get("spec").and_then(|spec| spec.get("rules"));
+    let reference = rules.and_then(|rules| {
+        rules.find_below(&|entry| {
+            (entry.key.eq_ignore_ascii_case("extensionRef") && is_ours(&entry.node)).then_some(())
+        })
+    });
+    reference.is_some()
+}
+
+/// The kind of a document of the gateway. One that was meant as such gets its kind and an error, since another route would
+/// serve its requests if it were skipped.
+fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option<&'static str> {
+    let version = fields.text(report, "apiVersion").unwrap_or_default();
+    let given = fields.text(report, "kind").unwrap_or_default();
+    let kinds: &[&'static str] = match version.split_once('/') {
+        Some((GROUP, _)) => &STANDARD_KINDS,
+        _ if version == API_VERSION => &["RoutePolicy", "Composition"],
+        _ => &[],
+    };
+    if let Some(kind) = kinds.iter().find(|kind| kind.eq_ignore_ascii_case(given)) {
+        return Some(kind);
+    }
+    let group = version.split('/').next().unwrap_or_default();
+    let kind = match STANDARD_KINDS.into_iter().find(|kind| is_slip(given, kind)) {
+        Some(kind) if is_slip(group, GROUP) => kind,
+        _ if is_guarded_route(root) => nearest(given, STANDARD_KINDS).unwrap_or("HTTPRoute"),
+        _ => return None,
+    };
+    let key = if kind == given { "apiVersion" } else { "kind" };
+    let message =
+        format!("there is no kind \"{given}\" in \"{version}\", so this {kind} would be skipped");
+    let issue =
+        Issue::error(codes::PROTECTION_SKIPPED, report.origin(fields.position_of(key)), message);
+    report.push(issue.remedy(format!("Write apiVersion: {GROUP}/v1 and kind: {kind}.")));
+    Some(kind)
+}
+
+/// `None` if the document is of another kind. `file` is the report on its file, which does not get its mistakes.
+pub(crate) fn read(file: &Report, root: &Node) -> Option<Resource> {
+    let origin = file.origin(root.position);
+    let mut own = file.apart();
     let report = &mut own;
     let mut top = Fields::open(report, root, String::new())?;
     let fields = &mut top;
-    let (version, given) = (fields.text(report, "apiVersion")?, fields.text(report, "kind")?);
-    let kinds: &[&'static str] = match version.split_once('/')? {
-        (GROUP, _) => &["Gateway", "HTTPRoute", "GRPCRoute"],
-        _ if version == API_VERSION => &["RoutePolicy", "Composition"],
-        _ => return None,
-    };
-    let kind = *kinds.iter().find(|it| it.eq_ignore_ascii_case(given))?;
+    let kind = identify(report, fields, root)?;
+    protection::enforce(report, kind, root);
     report.strict = Some(codes::BAD_ROUTE);
-    let head = Head::read(report, fields, true);
+    let mut head = Head::read(report, fields, true);
     head.require_name(report, fields);
     let spec = section(report, fields, "spec", |report, spec| match kind {
         "Gateway" => Spec::Gateway(listeners(report, spec)),
@@ -107,6 +151,7 @@ pub(crate) fn read(origin: Origin, root: &Node) -> Option<Resource> {
         fields.missing(report, "spec");
     }
     top.finish(report);
+    head.mentions = Mentions(std::mem::take(&mut report.mentions));
     let spec = spec.filter(|_| report.errors() == 0).ok_or_else(|| own.into_issues());
     let body =
         Body::Gateway(Box::new(GatewayResource { head, kind, origin: origin.clone(), spec }));

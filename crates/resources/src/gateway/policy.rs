@@ -33,6 +33,8 @@ pub struct Jwt {
     pub audience: String,
     /// Where the issuer's keys are, if it has no OpenID configuration.
     pub jwks_url: Option<String>,
+    /// Whether a token without `exp` is refused.
+    pub require_expiry: bool,
 }
 
 /// So many calls in a period.
@@ -64,11 +66,18 @@ impl File {
 }
 
 impl RoutePolicy {
+    /// Whether it keeps anybody out.
+    #[must_use]
+    pub fn restricts(&self) -> bool {
+        self.jwt.is_some() || self.api_key.is_some() || self.allow.is_some()
+    }
+
     pub(super) fn read(report: &mut Report, spec: &mut Fields<'_>) -> Self {
         let jwt = section(report, spec, "jwt", |report, it| Jwt {
             issuer: it.required(report, "issuer"),
             audience: it.required(report, "audience"),
             jwks_url: it.string(report, "jwksURL"),
+            require_expiry: it.switch(report, "requireExpiry").unwrap_or_default(),
         });
         let api_key = section(report, spec, "apiKey", |report, it| {
             it.text(report, "header").unwrap_or("x-api-key").to_owned()
@@ -100,22 +109,6 @@ impl RoutePolicy {
             spec.string(report, "allow"),
             section(report, spec, "grpcJson", |report, it| File::read(report, it, "proto")),
         );
-        // A check that has lost its settings, as by an indentation or an unfilled template, must not leave the route open.
-        let found = [
-            ("jwt", jwt.is_some()),
-            ("apiKey", api_key.is_some()),
-            ("allow", allow.is_some()),
-            ("rateLimit", rate_limit.is_some()),
-            ("openapi", openapi.is_some()),
-        ];
-        for (name, _) in found.into_iter().filter(|(name, is_read)| spec.has(name) && !is_read) {
-            wrong(
-                report,
-                spec,
-                name,
-                if name == "apiKey" { "is empty: write {} for the defaults" } else { "is empty" },
-            );
-        }
         Self { jwt, api_key, allow, rate_limit, openapi, proto }
     }
 }

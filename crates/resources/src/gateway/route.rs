@@ -4,6 +4,7 @@ use super::{Filters, GROUP, OWN_GROUP, each, hostname, one_of, section, wrong};
 use crate::{
     Origin,
     fields::{Fields, Report},
+    mention::Noun,
 };
 use std::time::Duration;
 
@@ -150,6 +151,14 @@ impl Rule {
         }
         let (filters, backends) =
             (Filters::read(report, rule, true), each(report, rule, "backendRefs", Backend::read));
+        if filters.policy.is_some()
+            && filters.redirect.is_none()
+            && backends.is_empty()
+            && !rule.has("matches")
+        {
+            let why = "has a policy in a rule without matches and backends: remove the dash before filters";
+            wrong(report, rule, "filters", why);
+        }
         if rule.get("retry").is_some() {
             wrong(
                 report,
@@ -269,6 +278,9 @@ impl Backend {
         );
         if !name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it)) {
             wrong(report, fields, "name", "is the id of an app, or the name of an HTTPEndpoint");
+        }
+        if !is_composition {
+            report.mention(Noun::Callee, &name, "backendRefs", fields.position_of("name"));
         }
         let weight = fields.integer(report, "weight", 0..=1_000_000).unwrap_or(1);
         Self { name, is_composition, weight, filters: Filters::read(report, fields, false) }

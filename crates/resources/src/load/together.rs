@@ -24,13 +24,13 @@ pub fn check_together(resources: &mut Vec<Resource>) -> Vec<Issue> {
 
 /// An app has one subscription to a topic; of several the first is used.
 fn check_subscriptions(resources: &[Resource], issues: &mut Vec<Issue>) {
-    let mut seen: BTreeMap<(&str, &str), Vec<&Resource>> = BTreeMap::new();
+    let mut seen: BTreeMap<(&str, &str), ByScope<'_>> = BTreeMap::new();
     for resource in resources {
         let Body::Subscription(subscription) = &resource.body else { continue };
         let (pubsub, topic) = (&*subscription.pubsub_name, &*subscription.topic);
         let earlier = seen.entry((pubsub, topic)).or_default();
-        let (name, scopes) = (&resource.head().name, &resource.head().scopes);
-        if let Some(first) = earlier.iter().find(|other| overlap(&other.head().scopes, scopes)) {
+        let name = &resource.head().name;
+        if let Some(first) = earlier.add(resource) {
             let (other, position) = (&first.head().name, &first.origin);
             let message = format!(
                 "the subscription {name} is not used: {other}, at {position}, has the topic {topic} of {pubsub}"
@@ -41,7 +41,6 @@ fn check_subscriptions(resources: &[Resource], issues: &mut Vec<Issue>) {
                 issue.remedy("Put the routes of both into one, with rules (dapr.io/v2alpha1)."),
             );
         }
-        earlier.push(resource);
     }
 }
 
@@ -73,10 +72,9 @@ fn check_actor_stores(resources: &[Resource], issues: &mut Vec<Issue>) {
         }
         _ => false,
     };
-    let stores: Vec<&Resource> = resources.iter().filter(is_store).collect();
-    for (i, store) in stores.iter().enumerate() {
-        let overlaps = |other: &&&Resource| overlap(&other.head().scopes, &store.head().scopes);
-        let Some(earlier) = stores[..i].iter().find(overlaps) else { continue };
+    let mut stores = ByScope::default();
+    for store in resources.iter().filter(is_store) {
+        let Some(earlier) = stores.add(store) else { continue };
         let (name, first) = (&store.head().name, &earlier.head().name);
         let message = format!(
             "{name} is a second actor state store beside {first}, defined at {}",
@@ -84,6 +82,35 @@ fn check_actor_stores(resources: &[Resource], issues: &mut Vec<Issue>) {
         );
         let (code, origin) = (codes::ACTOR_STORES, store.origin.clone());
         issues.push(Issue::new(Severity::Warning, code, origin, message));
+    }
+}
+
+/// Resources of which an app should get only one.
+#[derive(Default)]
+struct ByScope<'a> {
+    first: Option<&'a Resource>,
+    for_all_apps: Option<&'a Resource>,
+    by_app: BTreeMap<&'a str, &'a Resource>,
+}
+
+impl<'a> ByScope<'a> {
+    /// Adds `resource`, and returns an earlier one that reaches one of its apps.
+    fn add(&mut self, resource: &'a Resource) -> Option<&'a Resource> {
+        let scopes = &resource.head().scopes;
+        let earlier = if scopes.is_empty() {
+            self.for_all_apps.get_or_insert(resource);
+            self.first
+        } else {
+            scopes
+                .iter()
+                .find_map(|app| self.by_app.get(app.as_str()).copied())
+                .or(self.for_all_apps)
+        };
+        self.first.get_or_insert(resource);
+        for app in scopes {
+            self.by_app.entry(app).or_insert(resource);
+        }
+        earlier
     }
 }
 
@@ -104,34 +131,40 @@ fn check_policies(resources: &[Resource], issues: &mut Vec<Issue>) {
         defined.entry(*kind).or_default().insert(name);
     }
     defined.entry(PolicyKind::Retry).or_default().extend(BUILT_IN_POLICIES);
-    for (target, names) in resiliencies().flat_map(targets) {
+    for (target, names, severity) in resiliencies().flat_map(targets) {
         let Some(origin) = &names.origin else { continue };
         for (kind, name) in &names.names {
             let known = defined.get(kind).into_iter().flatten().copied();
-            if known.clone().any(|known| known == name) {
+            if defined.get(kind).is_some_and(|known| known.contains(name.as_str())) {
                 continue;
             }
             let kind_name = kind.display_name();
             let message =
                 format!("{target} refers to the {kind_name} {name}, which is not defined");
             let (code, origin) = (codes::UNDEFINED_POLICY, origin.clone());
-            let issue = Issue::new(Severity::Warning, code, origin, message);
+            let issue = Issue::new(severity, code, origin, message);
             issues.push(issue.did_you_mean(nearest(name, known)));
         }
     }
 }
 
-fn targets(resiliency: &Resiliency) -> impl Iterator<Item = (String, &PolicyNames)> {
+/// Each target with its policies, and how grave it is if one of those is not defined. An app's inbound limits protect it.
+fn targets(resiliency: &Resiliency) -> Vec<(String, &PolicyNames, Severity)> {
     let targets = &resiliency.targets;
-    let apps = targets.apps.iter().flat_map(|(id, app)| {
-        let inbound = app.inbound.iter().map(move |names| (format!("the app {id}"), names));
-        std::iter::once((format!("the app {id}"), &app.policies)).chain(inbound)
-    });
-    let actors =
-        targets.actors.iter().map(|(kind, actor)| (format!("the actor {kind}"), &actor.policies));
-    let components = targets.components.iter().flat_map(|(name, component)| {
-        let called = format!("the component {name}");
-        [(called.clone(), &component.outbound), (called, &component.inbound)]
-    });
-    apps.chain(actors).chain(components)
+    let mut all = Vec::new();
+    for (id, app) in &targets.apps {
+        all.push((format!("the app {id}"), &app.policies, Severity::Warning));
+        all.extend(
+            app.inbound.iter().map(|names| (format!("the app {id}"), names, Severity::Error)),
+        );
+    }
+    for (kind, actor) in &targets.actors {
+        all.push((format!("the actor {kind}"), &actor.policies, Severity::Warning));
+    }
+    for (name, component) in &targets.components {
+        for names in [&component.outbound, &component.inbound] {
+            all.push((format!("the component {name}"), names, Severity::Warning));
+        }
+    }
+    all
 }

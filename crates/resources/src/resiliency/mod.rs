@@ -16,6 +16,7 @@ mod targets;
 use crate::{
     fields::{Fields, Report},
     issue::Origin,
+    mention::Noun,
     value::Head,
 };
 pub use answers::{CachePolicy, FallbackPolicy, FaultPolicy, GrpcAnswer, StaticAnswer};
@@ -74,6 +75,16 @@ fn policies(report: &mut Report, mut fields: Fields<'_>) -> BTreeMap<(PolicyKind
         for ((name, node, path), (_, position)) in entries.into_iter().zip(positions) {
             let origin = report.origin(position);
             let settings = PolicySettings::read(report, kind, node, path);
+            if let Some(PolicySettings::Fallback(FallbackPolicy { target: Some(target), .. })) =
+                &settings
+            {
+                report.mention(
+                    Noun::Callee,
+                    target,
+                    "target",
+                    node.get("target").unwrap_or(node).position,
+                );
+            }
             let policy = settings.map(|settings| Policy { settings, origin });
             policies.extend(policy.map(|policy| ((kind, name.to_owned()), policy)));
         }

@@ -4,6 +4,7 @@ use super::kind::PolicyKind;
 use crate::{
     fields::{Fields, Report},
     issue::Origin,
+    mention::Noun,
 };
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -134,6 +135,13 @@ impl Targets {
                 }
             }),
         };
+        for (name, position) in fields.key_positions("apps") {
+            let has_limits = targets.apps.get(name).is_some_and(|app| app.inbound.is_some());
+            report.mention(Noun::Callee, name, "targets.apps", position).denies = has_limits;
+        }
+        for (name, position) in fields.key_positions("components") {
+            report.mention(Noun::Component(None), name, "targets.components", position);
+        }
         fields.finish(report);
         targets
     }

@@ -5,7 +5,7 @@ use crate::{
     codes,
     fields::{Fields, Report},
     issue::{Issue, Severity},
-    spellings,
+    protection, spellings,
     yaml::{Node, Position, Value},
 };
 use std::{collections::BTreeMap, path::Path};
@@ -74,6 +74,7 @@ struct Shared {
 }
 
 pub(super) fn run_file(report: &mut Report, root: &Node, paths: &Paths<'_>) -> Option<RunFile> {
+    protection::enforce(report, protection::RUN_FILE, root);
     let mut fields = Fields::open(report, root, String::new())?;
     let version = match fields.get("version") {
         Some(_) => fields.integer(report, "version", 0..=u32::MAX),
@@ -175,8 +176,10 @@ fn finish(report: &mut Report, mut fields: Fields<'_>) {
     };
     while let Some((key, position)) = fields.take_unread(variable) {
         let message = format!("{} is not known and has no effect", fields.path_of(key));
-        let issue =
-            Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, report.origin(position), message);
+        // Without its token, an API would be open.
+        let is_token = crate::is_runtime_secret(key) && key.ends_with("TOKEN");
+        let severity = if is_token { Severity::Error } else { Severity::Warning };
+        let issue = Issue::new(severity, codes::UNKNOWN_FIELD, report.origin(position), message);
         report.push(issue.remedy("Variables of the app belong below env: move it there."));
     }
     fields.finish(report);

@@ -3,25 +3,35 @@
 use super::{Definition, Step, StepKind};
 use crate::{
     codes,
-    issue::Issue,
+    issue::{Issue, Origin},
     load::{Body, Resource, overlap},
     spellings::nearest,
     value::Head,
 };
+use std::collections::BTreeMap;
 
 /// The most steps of a saga, with those of the sagas that it runs.
 const STEPS_MAX: usize = 200;
 /// How deeply sagas may be nested, the outermost included.
 const DEPTH_MAX: usize = 4;
 
+/// The sagas and workflows as they were read, by name.
+type Documents = BTreeMap<String, Vec<(Head, Option<Definition>, Origin)>>;
+
 /// Links the sagas among `resources`, and removes those that cannot run.
 pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
-    let documents = resources.iter().filter_map(|resource| match &resource.body {
-        Body::Workflow(it) => Some((it.head.clone(), it.saga.clone(), resource.origin.clone())),
-        _ => None,
-    });
-    let documents: Vec<_> = documents.collect();
-    let (mut index, mut triggers) = (0, Vec::<(String, Head)>::new());
+    let mut documents = Documents::new();
+    for Resource { origin, body } in &*resources {
+        if let Body::Workflow(it) = body {
+            documents.entry(it.head.name.clone()).or_default().push((
+                it.head.clone(),
+                it.saga.clone(),
+                origin.clone(),
+            ));
+        }
+    }
+    let mut seen = BTreeMap::<String, usize>::new();
+    let mut triggers = BTreeMap::<String, Vec<Head>>::new();
     resources.retain_mut(|Resource { origin, body }| {
         let Body::Workflow(own) = body else { return true };
         let head = &own.head;
@@ -29,9 +39,10 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
             overlap(&other.scopes, &head.scopes)
                 && other.namespace.as_ref().zip(head.namespace.as_ref()).is_none_or(|(a, b)| a == b)
         };
-        index += 1;
-        let mut earlier = documents[..index - 1].iter();
-        if let Some((.., first)) = earlier.find(|(it, ..)| it.name == head.name && is_near(it)) {
+        let namesakes = seen.entry(head.name.clone()).or_default();
+        let mut earlier = documents[&head.name][..*namesakes].iter();
+        *namesakes += 1;
+        if let Some((.., first)) = earlier.find(|(it, ..)| is_near(it)) {
             let message =
                 format!("the saga or workflow {} is defined at {first} already", head.name);
             issues.push(Issue::error(codes::DUPLICATE_NAME, origin.clone(), message));
@@ -42,19 +53,22 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
             "" => head.name.clone(),
             name => format!("{}--{name}", head.name),
         });
-        let is_taken = |name: &String| triggers.iter().any(|(it, of)| it == name && is_near(of));
+        let is_taken =
+            |name: &String| triggers.get(name).is_some_and(|heads| heads.iter().any(is_near));
         if let Some(name) = names.clone().find(is_taken) {
             let message = format!("a trigger of another saga or workflow is called {name} too");
             let issue = Issue::error(codes::DUPLICATE_NAME, origin.clone(), message);
             issues.push(issue.remedy("Give one of the two another `name`."));
             return false;
         }
-        triggers.extend(names.map(|name| (name, head.clone())));
+        names.for_each(|name| triggers.entry(name).or_default().push(head.clone()));
         let Some(saga) = &mut own.saga else { return true };
-        let near = documents.iter().filter(|(it, ..)| is_near(it));
-        let known: Vec<_> =
-            near.filter_map(|(it, saga, _)| Some((&*it.name, saga.as_ref()?))).collect();
-        let mut linker = Linker { known, callers: vec![head.name.clone()], count: 0 };
+        let mut linker = Linker {
+            documents: &documents,
+            is_near: &is_near,
+            callers: vec![head.name.clone()],
+            count: 0,
+        };
         let whole = |why| {
             Issue::error(codes::BAD_SAGA, origin.clone(), format!("the saga {} {why}", head.name))
         };
@@ -69,7 +83,9 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
 }
 
 struct Linker<'a> {
-    known: Vec<(&'a str, &'a Definition)>,
+    documents: &'a Documents,
+    /// Whether a document is for some of the same apps.
+    is_near: &'a dyn Fn(&Head) -> bool,
     /// The sagas whose steps are being linked, the outermost first.
     callers: Vec<String>,
     count: usize,
@@ -95,14 +111,18 @@ impl Linker<'_> {
                             Issue::error(codes::SAGA_CYCLE, origin.clone(), message).into(),
                         ));
                     }
-                    let Some((_, found)) = self.known.iter().find(|(known, _)| known == name)
-                    else {
+                    let namesakes = self.documents.get(name).into_iter().flatten();
+                    let mut reachable = namesakes.filter(|(head, ..)| (self.is_near)(head));
+                    let Some(found) = reachable.find_map(|(_, saga, _)| saga.as_ref()) else {
                         let message = format!("there is no valid saga {name} for the same apps");
                         let issue = Issue::error(codes::BAD_SAGA, origin.clone(), message);
-                        let near = nearest(name, self.known.iter().map(|(known, _)| *known));
+                        let near = nearest(
+                            name,
+                            self.documents.keys().map(String::as_str).filter(|known| known != name),
+                        );
                         return Err(Some(issue.did_you_mean(near).into()));
                     };
-                    **definition = (*found).clone();
+                    **definition = found.clone();
                     self.callers.push(name.clone());
                     self.steps(&mut definition.steps)?;
                     self.callers.pop();

@@ -7,6 +7,7 @@ use crate::{
     codes,
     fields::{Fields, Report},
     issue::{Issue, Severity},
+    mention::Noun,
     spellings::{Schedule, nearest},
     value::Head,
     yaml::{Node, Value},
@@ -70,7 +71,12 @@ impl WorkflowResource {
 
 impl TopicName {
     pub(super) fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
-        Self { pubsub: fields.required(report, "pubsub"), topic: fields.required(report, "topic") }
+        let pubsub = fields.required(report, "pubsub");
+        fields.mention(report, "pubsub", Noun::PUBSUB);
+        for key in ["topic", "replyTopic", "deadLetterTopic"] {
+            fields.mention_within(report, key, Noun::Topic, Some(&pubsub));
+        }
+        Self { pubsub, topic: fields.required(report, "topic") }
     }
 }
 

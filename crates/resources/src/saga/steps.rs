@@ -8,6 +8,7 @@ use crate::{
     codes,
     fields::{Fields, alternatives},
     issue::Issue,
+    mention::Noun,
     spellings,
 };
 
@@ -214,6 +215,7 @@ impl Reader<'_> {
 
     fn call(&mut self, mut fields: Fields<'_>) -> Target {
         let app = fields.required(self.report, "app");
+        fields.mention(self.report, "app", Noun::Callee);
         if app.contains("${") {
             let message = format!(
                 "{} cannot have an expression: use steps with conditions",
@@ -251,6 +253,8 @@ impl Reader<'_> {
     fn locks(&mut self, mut fields: Fields<'_>) -> Locks {
         let (store, app) =
             (fields.required(self.report, "store"), fields.string(self.report, "app"));
+        fields.mention(self.report, "store", Noun::STATE_STORE);
+        fields.mention(self.report, "app", Noun::App);
         let keys = self.template(&mut fields, "keys", OF_STEP).unwrap_or_else(|| {
             fields.missing(self.report, "keys");
             Template::List(Vec::new())

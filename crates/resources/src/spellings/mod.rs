@@ -27,7 +27,8 @@ pub use encoding::{NotText, text};
 pub use glob::Glob;
 pub use schedule::Schedule;
 pub use size::size;
-pub use typo::nearest;
+pub(crate) use typo::fold;
+pub use typo::{is_slip, nearest};
 
 /// Text that cannot be parsed as the expected value, and why.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -19,6 +19,20 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     scored.filter(|(d, _)| *d <= tolerance).min_by_key(|(d, _)| *d).map(|(_, candidate)| candidate)
 }
 
+/// `name` in lower case, and without punctuation and blanks.
+pub(crate) fn fold(name: &str) -> String {
+    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
+/// Whether `written` is `meant`, but for case, punctuation and at most one slip of a finger. This is stricter than [`nearest`].
+#[must_use]
+pub fn is_slip(written: &str, meant: &str) -> bool {
+    let written = fold(written);
+    let meant = fold(meant);
+    let is_comparable = meant.len() <= LENGTH_MAX && written.len().abs_diff(meant.len()) <= 1;
+    written == meant || is_comparable && osa_distance(&written, &meant) <= 1
+}
+
 #[cfg(test)]
 mod tests {
     use super::nearest;

@@ -218,17 +218,17 @@ fn later_configurations_win_field_by_field() {
         configuration.read_file(Path::new("c.yaml"), source.as_bytes(), &env)
     };
     read(
-        "spec: {tracing: {samplingRate: $RATE, otel: {isSecure: true}}, components: {deny: [a, b]}}",
+        "spec: {tracing: {samplingRate: $RATE, otel: {isSecure: true}}, components: {deny: [state.a, state.b]}}",
     );
     let issues = read(
-        "spec:\n  tracing: {otel: {isSecure: false}}\n  metric:\n    enabled: ${GONE}\n  components: {deny: [c]}\n",
+        "spec:\n  tracing: {otel: {isSecure: false}}\n  metric:\n    enabled: ${GONE}\n  components: {deny: [state.c]}\n",
     );
     assert_eq!((issues.len(), issues[0].code), (1, "OUTR-0127"));
     // A document that cannot be used changes nothing.
-    assert!(!read("spec: {components: {deny: [d]}, tracing: {samplingRate: 2}}").is_empty());
+    assert!(!read("spec: {components: {deny: [state.d]}, tracing: {samplingRate: 2}}").is_empty());
     let tracing = &configuration.tracing;
     assert_eq!((tracing.sampling_rate, tracing.otel.is_secure), (Some(0.25), Some(false)));
-    assert_eq!(configuration.components_deny, Some(vec!["c".into()]));
+    assert_eq!(configuration.components_deny, Some(vec!["state.c".into()]));
     assert_eq!(configuration.origins.len(), 2);
 }
 

@@ -171,15 +171,14 @@ fn what_programs_leave_in_a_folder_is_passed_over_and_an_empty_file_is_named() {
 }
 
 #[test]
+#[expect(deprecated, reason = "released programs call it")]
 fn a_scope_that_nearly_names_the_app_gets_a_warning() {
     let warns = |scopes: &str| {
         let text = format!("{}scopes: {scopes}\n", component("store", ""));
         crate::parse("s.yaml".as_ref(), text.as_bytes()).0[0].misspelt_scope("shop").is_some()
     };
-    for scopes in ["[Shop]", "shop, pay", "['pay shop']", "[\u{201c}shop\u{201d}]"] {
-        assert!(warns(scopes), "{scopes}");
-    }
-    for scopes in ["[]", "[shop]", "[Shop, shop]", "[shop-eu]", "[pay]"] {
+    assert!(warns("[Shop]"));
+    for scopes in ["shop, pay", "['pay shop']", "[shop]", "[Shop, shop]", "[shop-eu]", "[pay]"] {
         assert!(!warns(scopes), "{scopes}");
     }
 }
@@ -198,4 +197,26 @@ fn an_unknown_part_of_the_api_is_an_error_only_where_it_would_stay_open() {
     let hint = "Did you mean state?".to_owned();
     assert_eq!(read("denied"), [(crate::Severity::Error, hint.clone())]);
     assert_eq!(read("allowed"), [(crate::Severity::Warning, hint)]);
+}
+
+#[test]
+fn a_mounted_folder_is_read_in_one_version_and_a_broken_link_is_refused() {
+    use std::{fs, os::unix::fs::symlink};
+    // The moment after Kubernetes has switched to `..2`: the old file's link is still there, and the new one's is not.
+    let folder = Folder::new("mounted", &[]);
+    fs::create_dir(folder.0.join("..2")).unwrap();
+    fs::write(folder.0.join("..2/new.yaml"), component("store", "")).unwrap();
+    symlink("..2", folder.0.join("..data")).unwrap();
+    symlink("..data/old.yaml", folder.0.join("old.yaml")).unwrap();
+    let paths = std::slice::from_ref(&folder.0);
+    let (resources, issues) = load(paths);
+    assert_eq!(issues, []);
+    assert_eq!(*resources[0].origin.file, *folder.0.join("new.yaml"));
+
+    let version = crate::FilesVersion::of(paths);
+    fs::write(folder.0.join("data.json"), "{}").unwrap();
+    assert!(version.is_current());
+    symlink("nowhere", folder.0.join("policy.yaml")).unwrap();
+    assert!(!version.is_current());
+    assert_eq!(load(paths).1[0].code, "OUTR-0101");
 }

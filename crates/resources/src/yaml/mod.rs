@@ -77,8 +77,50 @@ impl Node {
         matches!(&self.value, Value::Scalar(scalar) if scalar.is_null())
     }
 
+    /// Whether it is null, blank, or a list or mapping without content.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.text().map_or(self.size == 1, |text| text.trim().is_empty())
+    }
+
+    /// The text of a scalar, which is empty for null.
+    pub(crate) fn text(&self) -> Option<&str> {
+        match &self.value {
+            Value::Scalar(scalar) if scalar.is_null() => Some(""),
+            Value::Scalar(scalar) => Some(&scalar.text),
+            Value::List(_) | Value::Map(_) => None,
+        }
+    }
+
+    /// The items of a list; none for any other value.
+    pub(crate) fn items(&self) -> &[Arc<Self>] {
+        if let Value::List(items) = &self.value { items } else { &[] }
+    }
+
+    /// The entries of a mapping; none for any other value.
+    pub(crate) fn entries(&self) -> &[Entry] {
+        if let Value::Map(entries) = &self.value { entries } else { &[] }
+    }
+
+    /// The value of a mapping's `key`, whatever its case.
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
+        let found = self.entries().iter().find(|entry| entry.key.eq_ignore_ascii_case(key));
+        found.map(|entry| &*entry.node)
+    }
+
+    /// The first result of `test` for the entries at any depth.
+    pub(crate) fn find_below<T>(&self, test: &dyn Fn(&Entry) -> Option<T>) -> Option<T> {
+        let in_entry = |entry: &Entry| test(entry).or_else(|| entry.node.find_below(test));
+        let found = self.entries().iter().find_map(in_entry);
+        found.or_else(|| self.items().iter().find_map(|item| item.find_below(test)))
+    }
+
+    /// Whether a mapping at any depth has `key`.
+    pub(crate) fn has_key_below(&self, key: &str) -> bool {
+        self.find_below(&|entry| entry.key.eq_ignore_ascii_case(key).then_some(())).is_some()
+    }
+
     /// Whether both have the same texts in the same order.
-    fn has_same_content(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_content(&self, other: &Self) -> bool {
         match (&self.value, &other.value) {
             (Value::Scalar(a), Value::Scalar(b)) => a.text == b.text && a.is_null() == b.is_null(),
             (Value::List(a), Value::List(b)) => {

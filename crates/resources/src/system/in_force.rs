@@ -1,0 +1,297 @@
+//! What the documents of a system allow and restrict, in words.
+
+use super::{System, topic_scopes};
+use crate::{
+    AccessControl, Action, ApiProtocol, ApiRule, Body, Component, Configuration, Head, SecretScope,
+    ValueSource, WorkflowAccessPolicy,
+    gateway::{GatewayResource, PathMatch, RoutePolicy, Spec},
+    type_catalog::Block,
+};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// One rule that is in force.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct InForce {
+    /// What it is about, such as `calls`, `state` or `routes`.
+    pub area: &'static str,
+    /// The app, component or route that it is for.
+    pub subject: String,
+    /// What is allowed.
+    pub rule: String,
+}
+
+/// An area, and a rule of it.
+type Rule = (&'static str, String);
+
+impl System<'_> {
+    /// Who may call what, what is encrypted, and which routes are open; sorted by area and subject.
+    #[must_use]
+    pub fn in_force(&self) -> Vec<InForce> {
+        let mut all = Vec::new();
+        let mut add = |subject: &str, rules: Vec<Rule>| {
+            all.extend(rules.into_iter().map(|(area, rule)| InForce {
+                area,
+                subject: subject.to_owned(),
+                rule,
+            }));
+        };
+        for group in &self.groups {
+            for app in group.apps.iter().filter(|app| !app.is_gateway) {
+                let id = if app.id.is_empty() { "the app" } else { app.id };
+                add(id, calls(&app.configuration.access_control));
+                add(id, other_restrictions(app.configuration));
+            }
+            let mut policies = BTreeMap::new();
+            for resource in group.resources {
+                if let Body::Gateway(document) = &resource.body
+                    && let Ok(Spec::Policy(policy)) = &document.spec
+                {
+                    policies.insert(document.head.name.as_str(), &**policy);
+                }
+            }
+            for resource in group
+                .resources
+                .iter()
+                .filter(|resource| !self.other_apps.is_empty() || group.uses(resource))
+            {
+                let name = &resource.head().name;
+                match &resource.body {
+                    Body::Component(component) => add(name, of_component(component)),
+                    Body::HttpEndpoint(endpoint) => {
+                        add(name, vec![("scopes", apps_of(&endpoint.head))])
+                    }
+                    Body::WorkflowAccessPolicy(policy) => {
+                        add(&apps_of(&policy.head), workflows(policy))
+                    }
+                    Body::Gateway(document) => add(name, routes(document, &policies)),
+                    Body::Configuration(configuration)
+                        if group.apps.is_empty() && configuration.restricts() =>
+                    {
+                        let subject =
+                            format!("apps with --config {}", resource.origin.file.display());
+                        add(&subject, calls(&configuration.access_control));
+                        add(&subject, other_restrictions(configuration));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        // The rules of one subject keep their order, since the first that matches decides.
+        all.sort_by(|one, other| (one.area, &one.subject).cmp(&(other.area, &other.subject)));
+        let mut seen = BTreeSet::new();
+        all.retain(|rule| seen.insert(rule.clone()));
+        all
+    }
+}
+
+impl Configuration {
+    /// Whether it keeps anybody from anything.
+    #[must_use]
+    pub fn restricts(&self) -> bool {
+        calls(&self.access_control) != calls(&AccessControl::default())
+            || !other_restrictions(self).is_empty()
+    }
+}
+
+fn listed<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
+    if names.is_empty() { "nothing".to_owned() } else { names.join(", ") }
+}
+
+fn apps_of(head: &Head) -> String {
+    if head.scopes.is_empty() { "every app".to_owned() } else { listed(&head.scopes) }
+}
+
+fn calls(control: &AccessControl) -> Vec<Rule> {
+    let may = |action| if action == Action::Allow { "may" } else { "may not" };
+    let policies = control.policies.as_deref().unwrap_or_default();
+    let default = control.default_action.unwrap_or(if policies.is_empty() {
+        Action::Allow
+    } else {
+        Action::Deny
+    });
+    let mut rules = Vec::new();
+    for policy in policies {
+        let caller = format!("{} ({}, {})", policy.app_id, policy.namespace, policy.trust_domain);
+        for operation in &policy.operations {
+            let verbs =
+                if operation.verbs.is_empty() { "*".to_owned() } else { listed(&operation.verbs) };
+            rules.push(format!(
+                "{caller} {} call {verbs} {}",
+                may(operation.action),
+                operation.name
+            ));
+        }
+        let rest = if policy.operations.is_empty() { "anything" } else { "anything else" };
+        rules.push(format!(
+            "{caller} {} call {rest}",
+            may(policy.default_action.unwrap_or(default))
+        ));
+    }
+    let who = if default == Action::Allow { "open: every" } else { "no" };
+    let other = if policies.is_empty() { "" } else { " other" };
+    rules.push(format!("{who}{other} app may call it"));
+    rules.into_iter().map(|rule| ("calls", rule)).collect()
+}
+
+/// The restrictions of a configuration besides its access list.
+fn other_restrictions(configuration: &Configuration) -> Vec<Rule> {
+    let mut rules = Vec::new();
+    let allowed = configuration.api.allowed.as_deref().unwrap_or_default();
+    let denied = configuration.api.denied.as_deref().unwrap_or_default();
+    if !allowed.is_empty() || !denied.is_empty() {
+        for (protocol, shown) in [(ApiProtocol::Http, "HTTP"), (ApiProtocol::Grpc, "gRPC")] {
+            let parts = |list: &[ApiRule]| {
+                let own: Vec<_> = list.iter().filter(|rule| rule.protocol == protocol).collect();
+                (!own.is_empty()).then(|| {
+                    listed(own.iter().map(|rule| format!("{} {}", rule.name, rule.version)))
+                })
+            };
+            let served = parts(allowed)
+                .map_or_else(|| "everything".to_owned(), |parts| format!("only {parts}"));
+            let except = parts(denied).map(|parts| format!(", except {parts}")).unwrap_or_default();
+            rules.push(("api", format!("over {shown}: {served}{except}")));
+        }
+    }
+    for (area, handlers) in
+        [("api", &configuration.http_pipeline), ("calls", &configuration.app_http_pipeline)]
+    {
+        rules.extend(
+            handlers
+                .iter()
+                .flatten()
+                .map(|it| (area, format!("HTTP requests pass {} ({})", it.name, it.type_name))),
+        );
+    }
+    rules.extend(configuration.secret_scopes.iter().flatten().map(secrets));
+    rules.extend(
+        configuration
+            .components_deny
+            .iter()
+            .flatten()
+            .map(|name| ("api", format!("no component of the type {name}"))),
+    );
+    rules
+}
+
+fn secrets(scope: &SecretScope) -> Rule {
+    let readable = if !scope.allowed.is_empty() || scope.default_access == Action::Deny {
+        listed(&scope.allowed)
+    } else if scope.denied.is_empty() {
+        "everything".to_owned()
+    } else {
+        format!("everything but {}", listed(&scope.denied))
+    };
+    ("secrets", format!("of {} it may read {readable}", scope.store_name))
+}
+
+fn of_component(component: &Component) -> Vec<Rule> {
+    let mut rules = vec![("scopes", apps_of(&component.head))];
+    match Block::of(&component.type_name) {
+        Some(Block::State) => rules.push(("state", encryption(component))),
+        Some(Block::Pubsub) => {
+            rules.extend(topics(component).into_iter().map(|rule| ("topics", rule)))
+        }
+        _ => {}
+    }
+    rules
+}
+
+fn encryption(store: &Component) -> String {
+    match store.entry("primaryEncryptionKey").map(|entry| &entry.value) {
+        Some(ValueSource::Secret { name, .. }) => format!("encrypted with the secret {name}"),
+        Some(ValueSource::Env(name)) => format!("encrypted with the variable {name}"),
+        Some(ValueSource::Literal(_)) => "encrypted with a key in its file".to_owned(),
+        None if store.type_name == "state.cached" => {
+            format!("as {}", store.literal("store").unwrap_or("its store"))
+        }
+        None => "not encrypted".to_owned(),
+    }
+}
+
+fn topics(broker: &Component) -> Vec<String> {
+    let declared = crate::protection::declared::entries_of("pubsub.");
+    let mut entries = declared.filter_map(|setting| broker.entry(setting.path));
+    if let Some(entry) = entries.find(|entry| !matches!(entry.value, ValueSource::Literal(_))) {
+        return vec![format!("not shown: {} comes from a secret or a variable", entry.name)];
+    }
+    let scopes = topic_scopes(broker);
+    let mut rules = Vec::new();
+    for (verb, grants) in
+        [("publish to", &scopes.publishing), ("subscribe to", &scopes.subscription)]
+    {
+        rules.extend(
+            grants.iter().map(|(app, topics)| format!("{app} may {verb} {}", listed(topics))),
+        );
+        let who = if grants.is_empty() { "every app" } else { "every other app" };
+        let open = match (scopes.allowed.is_empty(), scopes.protected.is_empty()) {
+            (false, _) => listed(scopes.allowed.difference(&scopes.protected)),
+            (true, false) => format!("every topic but {}", listed(&scopes.protected)),
+            (true, true) => "every topic".to_owned(),
+        };
+        rules.push(format!("{who} may {verb} {open}"));
+    }
+    rules
+}
+
+fn workflows(policy: &WorkflowAccessPolicy) -> Vec<Rule> {
+    let mut rules = vec!["other apps may do only what a policy grants".to_owned()];
+    for rule in &policy.rules {
+        let callers = listed(&rule.callers);
+        rules.extend(rule.workflows.iter().map(|(name, operations)| {
+            format!("{callers} may {} the workflow {name}", listed(operations))
+        }));
+        rules.extend(
+            rule.activities.iter().map(|name| format!("{callers} may run the activity {name}")),
+        );
+    }
+    rules.into_iter().map(|rule| ("workflows", rule)).collect()
+}
+
+fn routes(document: &GatewayResource, policies: &BTreeMap<&str, &RoutePolicy>) -> Vec<Rule> {
+    let Ok(Spec::Route(route)) = &document.spec else { return Vec::new() };
+    let hosts = if route.hostnames.is_empty() {
+        String::new()
+    } else {
+        format!(" on {}", listed(&route.hostnames))
+    };
+    let mut rules = Vec::new();
+    for rule in &route.rules {
+        let policy = rule.filters.policy.as_deref().and_then(|name| policies.get(name));
+        let guard =
+            policy.and_then(|policy| requirements(policy)).unwrap_or_else(|| "open".to_owned());
+        let to = match rule.filters.redirect {
+            Some(_) => "a redirect".to_owned(),
+            None => listed(rule.backends.iter().map(|backend| &backend.name)),
+        };
+        for one in &rule.matches {
+            let method = one.method.map(|method| format!("{method} ")).unwrap_or_default();
+            let path = match one.kind {
+                PathMatch::Exact => one.path.clone(),
+                PathMatch::Prefix => format!("{}/...", one.path.trim_end_matches('/')),
+                PathMatch::Regex => format!("~{}", one.path),
+            };
+            let conditions: String = one
+                .headers
+                .iter()
+                .chain(&one.query)
+                .map(|it| format!(" if {}={}", it.name, it.value))
+                .collect();
+            rules.push(("routes", format!("{method}{path}{hosts}{conditions} to {to}: {guard}")));
+        }
+    }
+    rules
+}
+
+/// What a client needs to pass `policy`; `None` if it lets everybody in.
+fn requirements(policy: &RoutePolicy) -> Option<String> {
+    let token = policy.jwt.as_ref().map(|jwt| format!("a token of {}", jwt.issuer));
+    let key = policy.api_key.as_ref().map(|_| "an API key".to_owned());
+    let login = token.into_iter().chain(key).reduce(|token, key| format!("{token} or {key}"));
+    let all = login
+        .into_iter()
+        .chain(policy.allow.clone())
+        .reduce(|login, condition| format!("{login}, and {condition}"));
+    all.map(|all| format!("needs {all}"))
+}

@@ -1,0 +1,127 @@
+//! Protections that are valid, and that nothing uses.
+
+use super::{Extent, System};
+use crate::{Body, Issue, Origin, Resource, Severity, codes, gateway::Spec};
+use std::{collections::BTreeSet, path::PathBuf};
+
+pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
+    let used = Used::by(system);
+    // An app that is not known may be the one that uses a configuration, and with it the middleware.
+    let knows_configurations = system.extent > Extent::Partial && system.other_apps.is_empty();
+    // A sidecar without any configuration, beside one that restricts, has most likely lost its --config.
+    let is_unconfigured =
+        used.configuration_files.is_empty() && system.apps().any(|app| !app.is_gateway);
+    let mut issues = Vec::new();
+    for group in &system.groups {
+        for resource in group.resources {
+            let name = resource.head().name.as_str();
+            let (message, remedy) = match &resource.body {
+                Body::Gateway(policy)
+                    if policy.kind == "RoutePolicy"
+                        && !used.has_policy(name)
+                        && group.uses(resource) =>
+                {
+                    (
+                        format!("no route uses the RoutePolicy {name}"),
+                        "Name it in an ExtensionRef filter of a route, or remove it.",
+                    )
+                }
+                Body::Gateway(route) if route.is_route() && used.lacks_route(resource) => (
+                    format!("the gateway does not read the route {name}"),
+                    "A run file has one gateway, which reads the first folder with routes. Put all routes there.",
+                ),
+                Body::Component(component)
+                    if knows_configurations
+                        && component.is_guard()
+                        && !used.handlers.contains(name) =>
+                {
+                    (
+                        format!("no pipeline uses the middleware {name}"),
+                        "Name it in httpPipeline or appHttpPipeline of an app's configuration, or remove it.",
+                    )
+                }
+                Body::Configuration(_)
+                    if (knows_configurations || is_unconfigured)
+                        && used.lacks_configuration(resource) =>
+                {
+                    (
+                        format!("the configuration {name} restricts access, and is not in force"),
+                        "Name its file with --config, or as configFilePath in the run file.",
+                    )
+                }
+                _ => continue,
+            };
+            issues.push(
+                Issue::new(
+                    Severity::Warning,
+                    codes::NOT_IN_FORCE,
+                    resource.origin.clone(),
+                    message,
+                )
+                .remedy(remedy),
+            );
+        }
+    }
+    issues
+}
+
+#[derive(Default)]
+struct Used<'a> {
+    route_policies: BTreeSet<&'a str>,
+    /// Whether a route has mistakes, so that its policies are not known.
+    has_invalid_route: bool,
+    /// The documents in the files of the gateway, if it is known.
+    of_gateway: BTreeSet<&'a Origin>,
+    handlers: BTreeSet<&'a str>,
+    configuration_files: BTreeSet<PathBuf>,
+}
+
+impl<'a> Used<'a> {
+    fn by(system: &'a System<'_>) -> Self {
+        let mut used = Self::default();
+        for resource in system.resources() {
+            let Body::Gateway(document) = &resource.body else { continue };
+            match &document.spec {
+                Ok(Spec::Route(route)) => {
+                    used.route_policies.extend(
+                        route.rules.iter().filter_map(|rule| rule.filters.policy.as_deref()),
+                    );
+                }
+                Ok(_) => {}
+                Err(_) => used.has_invalid_route |= document.is_route(),
+            }
+        }
+        for group in
+            system.groups.iter().filter(|group| group.apps.iter().any(|app| app.is_gateway))
+        {
+            used.of_gateway.extend(group.resources.iter().map(|resource| &resource.origin));
+        }
+        for configuration in system.groups.iter().flat_map(super::AppGroup::configurations) {
+            let handlers = configuration
+                .http_pipeline
+                .iter()
+                .chain(&configuration.app_http_pipeline)
+                .flatten();
+            used.handlers.extend(handlers.map(|handler| handler.name.as_str()));
+            used.configuration_files.extend(configuration.origins.iter().map(file_of));
+        }
+        used
+    }
+
+    fn has_policy(&self, name: &str) -> bool {
+        self.has_invalid_route || self.route_policies.contains(name)
+    }
+
+    fn lacks_route(&self, route: &Resource) -> bool {
+        !self.of_gateway.is_empty() && !self.of_gateway.contains(&route.origin)
+    }
+
+    fn lacks_configuration(&self, resource: &Resource) -> bool {
+        let restricts = matches!(&resource.body, Body::Configuration(configuration) if configuration.restricts());
+        restricts && !self.configuration_files.contains(&file_of(&resource.origin))
+    }
+}
+
+fn file_of(origin: &Origin) -> PathBuf {
+    origin.file.canonicalize().unwrap_or_else(|_| origin.file.to_path_buf())
+}

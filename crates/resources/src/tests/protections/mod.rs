@@ -1,0 +1,104 @@
+//! Applies each kind of slip to each declared protection. The file is then refused, or means exactly what the right one means.
+//!
+//! No setting is named here: the right files are made from the examples in the declarations.
+
+mod reference;
+mod sample;
+mod slips;
+
+use crate::{Severity, protection::Form};
+use proptest::prelude::{ProptestConfig, any};
+use sample::{Outcome, samples};
+
+#[test]
+fn the_right_files_load_and_each_setting_has_an_effect() {
+    for sample in samples() {
+        let name = sample.name();
+        let right = sample.read(&sample.document.to_string());
+        assert!(matches!(right, Outcome::Means(_)), "{name}: {right:?}");
+        // Otherwise a slip could lose the setting without this test noticing.
+        assert_ne!(sample.read(&slips::without(&sample).0.to_string()), right, "{name}");
+    }
+}
+
+#[test]
+fn a_list_is_understood_however_it_is_written() {
+    for sample in
+        samples().into_iter().filter(|sample| matches!(sample.setting.form, Form::List(_)))
+    {
+        let right = sample.read(&sample.document.to_string());
+        for text in slips::other_spellings(&sample) {
+            assert_eq!(sample.read(&text), right, "{text}");
+        }
+    }
+}
+
+proptest::proptest! {
+    #![proptest_config(ProptestConfig { cases: 3, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn no_slip_leaves_a_door_open(seed in any::<u16>()) {
+        let mut open = Vec::new();
+        let mut tried = 0;
+        for (index, sample) in samples().iter().enumerate() {
+            let right = sample.read(&sample.document.to_string());
+            for (slip, text) in slips::all(sample, usize::from(seed) + index) {
+                tried += 1;
+                match sample.read(&text) {
+                    Outcome::Refused(issue) => assert!(issue.origin.line > 0 && !issue.remedy.is_empty(), "{issue:?}"),
+                    outcome if outcome == right => {}
+                    _ => open.push(format!("{}: {slip}", sample.name())),
+                }
+            }
+        }
+        assert!(open.is_empty(), "{open:#?}");
+        assert!(tried > 1_000, "{tried}");
+    }
+}
+
+fn severities(text: &str) -> Vec<Severity> {
+    crate::parse("a.yaml".as_ref(), text.as_bytes()).1.iter().map(|issue| issue.severity).collect()
+}
+
+#[test]
+fn harmless_keys_and_documents_of_other_systems_are_not_refused() {
+    for text in [
+        "{apiVersion: dapr.io/v1alpha1, kind: Configuration, scopes: [a], spec: {tracing: {enabled: true, expandParams: true}}}",
+        "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: a, owner: b}, spec: {type: state.redis, description: c}}",
+        "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, spec: {targets: {apps: {a: {inbound: {timeout: b}}}}}}",
+        "{apiVersion: kustomize.config.k8s.io/v1alpha1, kind: Component, resources: [a.yaml]}",
+        "{apiVersion: security.istio.io/v1, kind: PeerAuthentication, spec: {mtls: {mode: STRICT}}}",
+        "{apiVersion: gateway.networking.k8s.io/v1alpha2, kind: TCPRoute, spec: {parentRefs: [{name: a}]}}",
+        "{openapi: 3.1.0, components: {securitySchemes: {a: {flows: {implicit: {scopes: {read: all}}}}}}}",
+    ] {
+        let severities = severities(text);
+        assert!(
+            !severities.is_empty() && !severities.contains(&Severity::Error),
+            "{text}: {severities:?}"
+        );
+    }
+}
+
+#[test]
+fn many_warnings_hide_no_refusal() {
+    let noise = "{apiVersion: v1, kind: Service}\n---\n".repeat(300);
+    let policy = "{apiVersion: v1, kind: WorkflowAccessPolicy}";
+    assert!(severities(&(noise + policy)).contains(&Severity::Error));
+}
+
+#[test]
+fn a_denial_that_an_earlier_rule_overrides_is_refused() {
+    let is_refused = |first: &str| {
+        let operations = format!(
+            "[{{{first}, action: allow}}, {{name: /admin/*, httpVerb: POST, action: deny}}]"
+        );
+        let policy =
+            format!("{{appId: a, namespace: b, trustDomain: c, operations: {operations}}}");
+        let text = format!(
+            "{{apiVersion: dapr.io/v1alpha1, kind: Configuration, spec: {{accessControl: {{policies: [{policy}]}}}}}}"
+        );
+        severities(&text) == [Severity::Error]
+    };
+    assert!(is_refused("name: /**") && is_refused("name: /*/*"));
+    assert!(!is_refused("name: /admin/help") && !is_refused("name: /**, httpVerb: GET"));
+}

@@ -1,0 +1,197 @@
+//! A right file for each declared setting, and what a file means to the runtime.
+
+use crate::{
+    Body, Configuration, Issue, Settings, Severity, check_together,
+    protection::{Form, Item, RUN_FILE, Setting, declared},
+    run_file,
+};
+use serde_json::{Value, json};
+use std::path::Path;
+
+/// A right document with one setting to try.
+pub(super) struct Sample {
+    pub(super) owner: String,
+    pub(super) setting: &'static Setting,
+    pub(super) document: Value,
+    /// The JSON pointer of the setting's value.
+    pub(super) pointer: String,
+    /// Whether the setting is a metadata entry of a component.
+    pub(super) is_entry: bool,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Outcome {
+    Refused(Issue),
+    /// All that was read, without positions.
+    Means(String),
+}
+
+/// The `spec` that a kind needs besides its declared settings.
+fn skeleton(kind: &str) -> Value {
+    let spec = match kind {
+        RUN_FILE => {
+            return yaml(
+                "{version: 1, common: {env: {A: b}}, apps: [{appDirPath: a, command: [a], env: {C: d}}, {appDirPath: b}]}",
+            );
+        }
+        "Component" => "{type: state.redis, metadata: [{name: other, value: a}]}",
+        "Configuration" => {
+            "{tracing: {samplingRate: 1}, api: {allowed: [{name: state, version: v1}], denied: [{version: v1}]}, \
+             httpPipeline: {handlers: [{type: a}]}, appHttpPipeline: {handlers: [{type: a}]}}"
+        }
+        "Subscription" => "{pubsubname: a, topic: b, route: /c, metadata: {d: e}}",
+        "Resiliency" => {
+            "{policies: {rateLimits: {hundred: {calls: 100}}, bulkheads: {narrow: {maxConcurrent: 1}}}}"
+        }
+        "HTTPEndpoint" => "{baseUrl: 'https://a', clientTLS: {rootCA: {value: b}}}",
+        "WorkflowAccessPolicy" => "{rules: [{activities: [{name: a}]}]}",
+        "Saga" => "{steps: [{name: a, call: {app: b, path: /c}}]}",
+        "Workflow" => "{announce: {pubsub: a, topic: b}}",
+        "Gateway" => "{listeners: [{name: a, port: 80}]}",
+        "HTTPRoute" | "GRPCRoute" => {
+            "{parentRefs: [{name: a}], rules: [{matches: [{headers: [{name: a, value: b}]}], filters: [{type: ExtensionRef}], backendRefs: [{name: b}]}]}"
+        }
+        "RoutePolicy" => {
+            "{jwt: {issuer: a, audience: b}, rateLimit: {calls: 1, period: 1s}, openapi: {file: c}}"
+        }
+        "Composition" => "{path: /a, parts: {b: {app: c, get: /d}}}",
+        other => panic!("a new kind needs a skeleton: {other}"),
+    };
+    let api_version = match kind {
+        "Gateway" | "HTTPRoute" | "GRPCRoute" => "gateway.networking.k8s.io/v1",
+        "Saga" | "Workflow" | "RoutePolicy" | "Composition" => "outrigger.dev/v1",
+        _ => "dapr.io/v1alpha1",
+    };
+    json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "a", "labels": {"b": "c"}}, "spec": yaml(spec)})
+}
+
+fn yaml(text: &str) -> Value {
+    crate::plain_value(text).unwrap()
+}
+
+fn pointer_of(setting: &Setting) -> String {
+    format!("/{}", setting.path.replace("[]", ".0").replace('*', "shop").replace('.', "/"))
+}
+
+/// The value at `pointer`, which is made if it is not there.
+pub(super) fn slot<'v>(document: &'v mut Value, pointer: &str) -> &'v mut Value {
+    pointer.split('/').skip(1).fold(document, |value, key| match key.parse::<usize>() {
+        Ok(index) => {
+            if value.is_null() {
+                *value = json!([null]);
+            }
+            &mut value[index]
+        }
+        Err(_) => &mut value[key],
+    })
+}
+
+pub(super) fn samples() -> Vec<Sample> {
+    let each = |groups: &'static [declared::Group]| {
+        groups.iter().flat_map(|group| {
+            group
+                .owners
+                .iter()
+                .flat_map(|owner| group.settings.iter().map(|setting| (*owner, setting)))
+        })
+    };
+    let mut samples = Vec::new();
+    for (kind, setting) in each(declared::FIELDS) {
+        let mut document = skeleton(kind);
+        for field in declared::fields_of(kind).filter(|field| !field.example.is_empty()) {
+            // An app's own value must not be hidden by the same in `common`.
+            if kind != RUN_FILE || field.path == setting.path {
+                *slot(&mut document, &pointer_of(field)) = yaml(field.example);
+            }
+        }
+        samples.push(Sample {
+            owner: kind.to_owned(),
+            setting,
+            document,
+            pointer: pointer_of(setting),
+            is_entry: false,
+        });
+    }
+    for (types, setting) in each(declared::ENTRIES) {
+        let owner = types.replace(".*", ".outrigger").replace('*', "bindings");
+        let value = if setting.form == Form::One(Item::Secret) {
+            json!("00ff")
+        } else {
+            yaml(setting.example)
+        };
+        let mut document = skeleton("Component");
+        document["spec"]["type"] = json!(owner);
+        document["spec"]["metadata"]
+            .as_array_mut()
+            .unwrap()
+            .push(json!({"name": setting.path, "value": value}));
+        samples.push(Sample {
+            owner,
+            setting,
+            document,
+            pointer: "/spec/metadata/1/value".to_owned(),
+            is_entry: true,
+        });
+    }
+    samples
+}
+
+impl Sample {
+    pub(super) fn name(&self) -> String {
+        format!("{} {}", self.owner, self.setting.path)
+    }
+
+    /// Reads `text` as the runtime reads a file of this sample's kind. No secret and no variable exists.
+    pub(super) fn read(&self, text: &str) -> Outcome {
+        let file = Path::new("/system/file.yaml");
+        let (meaning, issues) = match self.owner.as_str() {
+            RUN_FILE => {
+                let exists = |path: &Path| {
+                    path.to_str()
+                        .is_some_and(|path| !path.contains(".dapr") && !path.ends_with("null"))
+                };
+                let (run_file, issues) = run_file::parse(file, text.as_bytes(), &exists, None);
+                (format!("{run_file:?}"), issues)
+            }
+            "Configuration" => {
+                let mut configuration = Configuration::default();
+                let issues = configuration.read_file(file, text.as_bytes(), &|_| None);
+                (format!("{configuration:?}"), issues)
+            }
+            _ => self.read_resources(file, text),
+        };
+        match issues.into_iter().find(|issue| issue.severity == Severity::Error) {
+            Some(issue) => Outcome::Refused(issue),
+            None => Outcome::Means(without_origins(&meaning)),
+        }
+    }
+
+    fn read_resources(&self, file: &Path, text: &str) -> (String, Vec<Issue>) {
+        let (mut resources, mut issues) = crate::parse(file, text.as_bytes());
+        issues.extend(check_together(&mut resources));
+        let mut meaning = format!("{resources:?}");
+        match resources.first().map(|resource| &resource.body) {
+            Some(Body::Gateway(document)) => {
+                issues.extend(document.spec.clone().err().unwrap_or_default())
+            }
+            Some(Body::Component(component)) if self.is_entry => {
+                let (values, unresolved) =
+                    crate::resolve(component, &|_, _, _| Err("none".to_owned()), &|_| None);
+                issues.extend(unresolved);
+                let settings = Settings::new(component, &values);
+                meaning = match self.setting.form {
+                    Form::One(_) => format!("{:?}", settings.text(self.setting.path)),
+                    _ => format!("{:?}", settings.topic_scopes()),
+                };
+            }
+            _ => {}
+        }
+        (meaning, issues)
+    }
+}
+
+fn without_origins(text: &str) -> String {
+    let mut parts = text.split("Origin {");
+    let first = parts.next().unwrap_or_default();
+    [first].into_iter().chain(parts.map(|part| part.split_once('}').unwrap().1)).collect()
+}

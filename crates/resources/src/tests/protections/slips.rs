@@ -1,0 +1,213 @@
+//! The kinds of slips that people make in YAML, each as a change of a right file.
+
+use super::sample::{Sample, slot};
+use crate::protection::{Empty, Form, Item, RUN_FILE};
+use serde_json::{Value, json};
+
+/// What the slip is, and the file with it.
+type Slip = (String, String);
+
+pub(super) fn all(sample: &Sample, seed: usize) -> Vec<Slip> {
+    let mut slips = [wrong_keys(sample, seed), wrong_values(sample), wrong_places(sample)].concat();
+    if sample.is_entry {
+        slips.extend(wrong_references(sample));
+    }
+    // Scopes only take away from what a document offers, so nothing opens if the whole document is skipped. A route that
+    // names a skipped policy is refused.
+    if sample.owner != RUN_FILE && sample.owner != "RoutePolicy" && sample.setting.path != "scopes"
+    {
+        slips.extend(wrong_documents(sample, seed));
+    }
+    slips
+}
+
+fn parent(pointer: &str) -> &str {
+    pointer.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
+/// The document without the setting, and the setting's value.
+pub(super) fn without(sample: &Sample) -> (Value, Value) {
+    let mut document = sample.document.clone();
+    let value = slot(&mut document, &sample.pointer).take();
+    if sample.is_entry {
+        document["spec"]["metadata"].as_array_mut().unwrap().pop();
+    } else {
+        slot(&mut document, parent(&sample.pointer))
+            .as_object_mut()
+            .unwrap()
+            .remove(sample.setting.key());
+    }
+    (document, value)
+}
+
+/// The file with the YAML text `value` at `pointer`.
+fn with(document: &Value, pointer: &str, value: &str) -> String {
+    let mut document = document.clone();
+    *slot(&mut document, pointer) = json!("VALUE");
+    document.to_string().replace("\"VALUE\"", &format!(" {value} "))
+}
+
+/// `word` with a letter left out, doubled, replaced, and swapped with the next.
+fn typos(word: &str, seed: usize) -> Vec<String> {
+    let (start, rest) = word.split_at(seed % (word.len() - 1));
+    let (letter, rest) = rest.split_at(1);
+    let (next, end) = rest.split_at(1);
+    vec![
+        format!("{start}{rest}"),
+        format!("{start}{letter}{letter}{rest}"),
+        format!("{start}z{rest}"),
+        format!("{start}{next}{letter}{end}"),
+    ]
+}
+
+fn wrong_keys(sample: &Sample, seed: usize) -> Vec<Slip> {
+    let key = sample.setting.key();
+    let snake_case = key
+        .chars()
+        .map(|c| if c.is_uppercase() { format!("_{}", c.to_lowercase()) } else { c.into() });
+    let mut keys = typos(key, seed);
+    keys.extend([
+        snake_case.collect(),
+        key.to_uppercase(),
+        format!("{key}s"),
+        format!("{key}\u{a0}"),
+    ]);
+    keys.extend(sample.setting.mistaken_for.iter().map(ToString::to_string));
+    let (rest, value) = without(sample);
+    let mapping = parent(&sample.pointer);
+    let file = |key: &str| match sample.is_entry {
+        true => with(&sample.document, &format!("{mapping}/name"), &json!(key).to_string()),
+        false => with(&rest, &format!("{mapping}/{key}"), &value.to_string()),
+    };
+    keys.iter().map(|key| (format!("the key {key}"), file(key))).collect()
+}
+
+fn wrong_values(sample: &Sample) -> Vec<Slip> {
+    let setting = sample.setting;
+    let mut values = Vec::new();
+    // Beside a default that denies, an empty list grants less than the right one.
+    let mut siblings =
+        sample.document.pointer(parent(&sample.pointer)).unwrap().as_object().unwrap().values();
+    let is_shut_anyway = matches!(setting.form, Form::List(_) | Form::Sections)
+        && siblings.any(|value| value == "deny");
+    if setting.empty != Empty::Any && !is_shut_anyway {
+        values.extend(["null", "''", "' '", "[null]"]);
+    }
+    if sample.owner == "Configuration" {
+        values.push("'${UNSET}'");
+    }
+    if let Form::One(item) | Form::List(item) = setting.form {
+        values.extend(["! (a)", "!a b", "\u{201c}a\u{201d}", "a\u{200b}", "{a: b}"]);
+        values.extend(match item {
+            Item::Text | Item::Secret => &[][..],
+            Item::Name(_) | Item::Header => {
+                &["'*'", "'a*'", "'${A}'", "'{{ .Values.a }}'", "'a=b'"]
+            }
+            Item::Method => &["FETCH", "DELTE", "ALL"],
+            Item::ComponentType => &["redis", "state.rdis", "'state.*'", "state.redis/1"],
+            Item::PathPattern | Item::PathGlob | Item::RoutePath | Item::RouteExpression => {
+                &["'/a/:id'", "'/a/{id}'", "'/a/<id>'", "'^/a$'", "'/a/.*'", "'http://host/a'"]
+            }
+        });
+    }
+    if setting.form == Form::TopicsByApp {
+        values.extend(["'a=t;u,b=v'", "'a:t'", "'a=t b=u'", "'*='", "';'"]);
+    }
+    values
+        .iter()
+        .map(|value| (format!("the value {value}"), with(&sample.document, &sample.pointer, value)))
+        .collect()
+}
+
+/// The pointers of all mappings in `value`.
+fn mappings(value: &Value, pointer: &str) -> Vec<String> {
+    match value {
+        Value::Object(fields) => {
+            let below =
+                fields.iter().flat_map(|(key, value)| mappings(value, &format!("{pointer}/{key}")));
+            below.chain([pointer.to_owned()]).collect()
+        }
+        Value::Array(items) => {
+            items.iter().take(1).flat_map(|item| mappings(item, &format!("{pointer}/0"))).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// The setting one level too far out, too far in under each of its siblings, and after a stray dash.
+fn wrong_places(sample: &Sample) -> Vec<Slip> {
+    let key = sample.setting.key();
+    let (rest, value) = without(sample);
+    let own = if sample.is_entry { "/spec/metadata" } else { parent(&sample.pointer) };
+    let outer = parent(own.trim_end_matches("/0"));
+    let mut slips = Vec::new();
+    for mapping in mappings(&rest, "") {
+        let is_near = mapping == outer || mapping.starts_with(&format!("{own}/"));
+        let target = format!("{mapping}/{key}");
+        // Where the key is a setting too, it is another valid file.
+        let is_valid_there = rest.pointer(&target).is_some()
+            || MEANINGFUL_ELSEWHERE.iter().any(|end| target.ends_with(end));
+        if is_near && !is_valid_there {
+            slips.push((format!("under {mapping}"), with(&rest, &target, &value.to_string())));
+        }
+    }
+    // The conditions of a route stay valid when a dash makes alternatives of them.
+    if own.ends_with("/0") && !sample.pointer.contains("/matches") {
+        let mut document = rest.clone();
+        slot(&mut document, parent(own)).as_array_mut().unwrap().push(json!({ key: value }));
+        slips.push(("a stray dash".to_owned(), document.to_string()));
+    }
+    if own.is_empty() {
+        slips.push(("a stray ---".to_owned(), format!("{rest}\n---\n{}", json!({ key: value }))));
+    }
+    slips
+}
+
+/// Places at which the key of a protection has another meaning.
+const MEANINGFUL_ELSEWHERE: [&str; 3] = ["/shop/rateLimit", "/shop/bulkhead", "/labels/namespace"];
+
+fn wrong_references(sample: &Sample) -> Vec<Slip> {
+    let name = sample.setting.path;
+    let entries = [
+        "secretRef: {name: a}",
+        "valueFrom: {secretKeyRef: {name: a}}",
+        "value: {secretKeyRef: {name: a}}",
+        "secretKeyRef: null, key: a",
+        "secretKeyRef: {name: missing}",
+        "envRef: UNSET",
+        "vaule: a",
+    ];
+    let file = |entry| {
+        with(&sample.document, parent(&sample.pointer), &format!("{{name: {name}, {entry}}}"))
+    };
+    entries.map(|entry| (entry.to_owned(), file(entry))).into()
+}
+
+fn wrong_documents(sample: &Sample, seed: usize) -> Vec<Slip> {
+    let document = &sample.document;
+    let mut slips = vec![("a dash before the document".to_owned(), format!("- {document}"))];
+    for key in ["kind", "apiVersion"] {
+        for value in typos(document[key].as_str().unwrap(), seed)
+            .into_iter()
+            .chain(["v1".to_owned(), "null".to_owned()])
+        {
+            slips.push((format!("{key}: {value}"), with(document, &format!("/{key}"), &value)));
+        }
+    }
+    slips
+}
+
+/// Files with the setting, which is a list, in other spellings.
+pub(super) fn other_spellings(sample: &Sample) -> Vec<String> {
+    let list = without(sample).1;
+    let items: Vec<&str> = list.as_array().unwrap().iter().filter_map(Value::as_str).collect();
+    let mut texts: Vec<_> =
+        [",", ", ", ";", "\n", "\r\n"].map(|separator| items.join(separator) + separator).into();
+    texts.extend([
+        format!("[{}]", items.join(", ")),
+        list.to_string(),
+        format!("- {}", items.join("\n- ")),
+    ]);
+    let values = texts.iter().flat_map(|text| [json!(text), json!([text])]);
+    values.map(|value| with(&sample.document, &sample.pointer, &value.to_string())).collect()
+}
