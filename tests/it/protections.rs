@@ -3,7 +3,14 @@
 
 use crate::gateway::guarded;
 use anyhow::Result;
-use outrigger_tests::{App, Node, Reply, Start, eventually, http, ports};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http, ports};
+use std::{
+    fs,
+    os::unix::fs::symlink,
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+};
 
 const OPEN: &str = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: open}, spec: {rules: [{backendRefs: [{name: shop}]}]}}\n";
 const CACHE: &str = "---\n{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {caches: {c: {freshFor: 10m}}}, targets: {apps: {shop: {cache: c}}}}}\n";
@@ -50,4 +57,95 @@ fn a_stored_response_goes_only_to_its_user() -> Result<()> {
     }
     assert_eq!(app.bodies("/me").len(), 2);
     Ok(())
+}
+
+/// The file that has the guarded route in this round.
+fn guard_file(round: usize) -> &'static str {
+    ["a.yaml", "z.yaml"][round % 2]
+}
+
+/// The guarded route, and one that tells that this round is in force.
+fn guards(round: usize) -> String {
+    let policy = "{apiKey: {}}";
+    guarded("admin", policy) + &OPEN.replace("name: open", "name: round").replace(
+        "backendRefs: [{name: shop}]",
+        &format!("matches: [{{path: {{value: /round/{round}}}}}], filters: [{{type: RequestRedirect, requestRedirect: {{port: 1}}}}]"),
+    )
+}
+
+/// Updates `folder` in the steps in which Kubernetes updates a mounted `ConfigMap`.
+fn mount(folder: &Path, round: usize) -> Result<()> {
+    let version = format!("..{round}");
+    let files = [("open.yaml", OPEN.to_owned()), (guard_file(round), guards(round))];
+    fs::create_dir(folder.join(&version))?;
+    for (name, text) in &files {
+        fs::write(folder.join(&version).join(name), text)?;
+    }
+    symlink(&version, folder.join("..data_tmp"))?;
+    fs::rename(folder.join("..data_tmp"), folder.join("..data"))?;
+    for (name, _) in files.iter().filter(|(name, _)| !folder.join(name).is_symlink()) {
+        symlink(format!("..data/{name}"), folder.join(name))?;
+    }
+    if let Some(before) = round.checked_sub(1) {
+        fs::remove_file(folder.join(guard_file(before)))?;
+        fs::remove_dir_all(folder.join(format!("..{before}")))?;
+    }
+    Ok(())
+}
+
+/// Updates `folder` as a script does: it removes one file, and then writes the other.
+fn rewrite(folder: &Path, round: usize) -> Result<()> {
+    match round.checked_sub(1) {
+        None => fs::write(folder.join("open.yaml"), OPEN)?,
+        Some(before) => fs::remove_file(folder.join(guard_file(before)))?,
+    }
+    if round == 1 {
+        // Long enough for a reload to see the folder without the guard.
+        outrigger_tests::wait::poll(std::time::Duration::from_millis(400), || None::<()>);
+    }
+    Ok(fs::write(folder.join(guard_file(round)), guards(round))?)
+}
+
+fn reload_under_load(rounds: usize, update: fn(&Path, usize) -> Result<()>) -> Result<()> {
+    let (_app, sidecar) = shop()?;
+    let folder = Folder::new("routes")?;
+    let port = ports::free();
+    update(folder.path(), 0)?;
+    let start =
+        Start::gateway(port, "---").flag("--resources-path", folder.path().to_str().unwrap());
+    let _gateway = start.data(&sidecar.data).ready()?;
+    eventually("the shop", || (status(port, "/") == 200).then_some(()));
+    let has_failed = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let updates = scope.spawn(|| {
+            for round in (1..=rounds).take_while(|_| !has_failed.load(Ordering::Relaxed)) {
+                update(folder.path(), round).unwrap();
+                eventually("the reload", || {
+                    (status(port, &format!("/round/{round}")) == 302).then_some(())
+                });
+            }
+        });
+        let mut connection = http::Connection::open(port)?;
+        while !updates.is_finished() {
+            for (path, expected) in [("/admin", 401), ("/", 200)] {
+                connection.raw(format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n").as_bytes())?;
+                let status = connection.response(false)?.status;
+                has_failed.store(status != expected, Ordering::Relaxed);
+                assert_eq!(status, expected, "{path}");
+            }
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_route_that_moves_between_files_stays_guarded() -> Result<()> {
+    reload_under_load(5, mount)?;
+    reload_under_load(5, rewrite)
+}
+
+#[test]
+fn a_thousand_reloads_open_nothing() -> Result<()> {
+    reload_under_load(500, mount)?;
+    reload_under_load(500, rewrite)
 }

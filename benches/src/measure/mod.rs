@@ -5,6 +5,7 @@ pub(crate) mod backlog;
 pub(crate) mod bodies;
 pub(crate) mod builds;
 pub(crate) mod chain;
+pub(crate) mod check;
 pub(crate) mod clear;
 pub(crate) mod cluster;
 pub(crate) mod commits;

@@ -3,7 +3,7 @@
 //! Every failure that a user can cause has a code `OUTR-nnnn` with a page in the binary (`outrigger explain`). Codes are
 //! never reused for another meaning.
 
-use outrigger_resources::{Issue, Origin, excerpt, spellings};
+use outrigger_resources::{Issue, Origin, Severity, excerpt, spellings};
 use std::{fmt, fs, process::ExitCode};
 
 /// Exit codes, one for each way in which a caller may react; scripts rely on them.
@@ -23,7 +23,7 @@ pub enum Exit {
     Unavailable,
     /// A timeout expired.
     Timeout,
-    /// `doctor` found problems.
+    /// `doctor` or `check` found problems.
     Problems,
     /// A bug in this program.
     Internal,
@@ -74,6 +74,8 @@ struct Report {
     exit: Exit,
     what: String,
     location: Option<String>,
+    /// The place in a file whose line is shown, and the index of that line among the reasons.
+    shown: Option<(Origin, usize)>,
     why: Vec<String>,
     help: Vec<String>,
 }
@@ -86,6 +88,7 @@ impl Failure {
             exit,
             what: what.into(),
             location: None,
+            shown: None,
             why: Vec::new(),
             help: Vec::new(),
         }))
@@ -115,10 +118,27 @@ impl Failure {
     }
 
     /// Adds the source line of `origin`, with a caret below it.
-    pub fn shown(self, origin: &Origin) -> Self {
-        match excerpt(origin, &source(origin)) {
-            Some(lines) => self.why(lines),
-            None => self,
+    pub fn shown(mut self, origin: &Origin) -> Self {
+        let Some(lines) = excerpt(origin, &source(origin)) else { return self };
+        self.0.shown = Some((origin.clone(), self.0.why.len()));
+        self.why(lines)
+    }
+
+    /// The same as an error about a file: at the line that is [shown](Self::shown), or else at `otherwise`.
+    pub fn into_issue(self, otherwise: &Origin) -> Issue {
+        let Report { code, what, shown, mut why, help, .. } = *self.0;
+        let mut origin = otherwise.clone();
+        if let Some((shown, index)) = shown {
+            origin = shown;
+            why.remove(index);
+        }
+        why.insert(0, what);
+        Issue {
+            severity: Severity::Error,
+            code,
+            origin,
+            message: why.join(": "),
+            remedy: help.join("; "),
         }
     }
 

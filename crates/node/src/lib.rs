@@ -15,6 +15,7 @@
 
 mod blocks;
 mod breaker_condition;
+pub mod check;
 pub mod cluster;
 mod components;
 mod console;
@@ -56,7 +57,7 @@ use crate::{
 };
 use futures_util::future::{join, join_all};
 use outrigger_calls::{Directory, Invoker, OutboundClient, OutboundSettings};
-use outrigger_command::{ADMIN_TOKEN_VARIABLES, Environment, failure::Failure};
+use outrigger_command::{Environment, failure::Failure};
 use outrigger_connectors::pluggable::{FOLDER_VARIABLE, Sockets};
 use outrigger_coordination::App;
 use outrigger_events::{
@@ -109,6 +110,7 @@ pub struct Node {
     reload: Arc<Notify>,
     ports: ReservedPorts,
     resources: resources::Cache,
+    watched: Mutex<check::Watched>,
     reported_role: Mutex<Option<FolderRole>>,
     /// The name resolution in force.
     name_resolution_in_use: Mutex<NameResolution>,
@@ -183,6 +185,7 @@ impl Node {
             reload: Arc::default(),
             ports: ReservedPorts::default(),
             resources: resources::Cache::new(settings.default_components),
+            watched: Mutex::default(),
             reported_role: Mutex::default(),
             name_resolution_in_use: Mutex::default(),
             // Start from the wall clock, so that after a restart no reader waits on an old number.
@@ -290,12 +293,8 @@ impl Node {
         settings: AppSettings,
         when_taken: WhenTaken,
     ) -> Result<Arc<Sidecar>, Failure> {
-        let blank = ADMIN_TOKEN_VARIABLES.iter().find(|name| self.environment.is_blank(name));
-        if let Some(name) = blank.filter(|_| settings.api.admin_token.is_none()) {
-            self.notice([Notice::plain(format!(
-                "{name} is empty: operators' routes are open to all"
-            ))]);
-        }
+        let warnings = settings::secrets::warnings(&self.environment, &settings);
+        self.notice(warnings.into_iter().map(Notice::plain));
         let sidecar = Sidecar::start(self, settings, when_taken).await?;
         self.sidecars().push(Arc::clone(&sidecar));
         self.merge_endpoints();
@@ -409,11 +408,14 @@ impl Node {
         all.iter().filter(|notice| seen.insert(*notice)).for_each(Notice::log);
     }
 
-    /// Queues a notice for each resource whose scopes match none of this node's apps.
+    /// Queues a notice for each name in the files that none of this node's apps has.
+    #[deprecated(note = "call `check_names` before adding the apps")]
     pub fn notice_unused_resources(&self) {
-        let sidecars = self.sidecars();
-        let apps: Vec<&str> = sidecars.iter().map(|sidecar| sidecar.app_id()).collect();
-        self.notice(self.resources.unused_by(&apps).into_iter().map(Notice::plain));
+        let apps = self.sidecars().iter().map(|sidecar| sidecar.settings().clone()).collect();
+        let extent = outrigger_resources::system::Extent::RunFile;
+        let refusal =
+            self.check_names(check::Subject { apps, extent, ..check::Subject::default() }).err();
+        self.notice(refusal.map(|failure| Notice::plain(failure.to_string())));
     }
 
     /// Summarises the components for the banner of `run`.
@@ -444,6 +446,7 @@ impl Node {
 
     /// Starts reloading resource files: when they change, or only on request if `reload` is off in the settings.
     pub fn watch_resources(self: &Arc<Self>) {
+        self.list_findings();
         reload::start(self);
     }
 

@@ -3,15 +3,24 @@
 //! File events only trigger a reload; the changes are found by reading everything again and comparing. So a missed
 //! event costs at most one comparison interval, and an editor that writes a file in five steps costs one reload. An
 //! error that would fail a start keeps all old resources in force, so that a change is never half applied.
+//!
+//! All that a reload applies is from one version of the files: it waits until they are at rest, and starts over if one has changed
+//! by the time it has read them.
 
 use super::{
     Node, Notice, Sidecar, components, resolution::Resolution, resources::Loaded, sidecar,
 };
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_gateway::Gateway;
 use outrigger_kernel::World;
-use outrigger_resources::{Body, Configuration, Resource, type_catalog};
-use outrigger_server::problems::{self, ListedProblem, Reported, Severity};
+use outrigger_resources::{
+    Body, Configuration, FilesVersion, Resource, gateway::Spec, type_catalog,
+};
+use outrigger_server::{
+    Components,
+    problems::{self, ListedProblem, Reported, Severity},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -20,11 +29,14 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Debounce time after a file event.
+/// For how long the files must be at rest before they are read.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// For how long a file that has been emptied keeps its resources. `command > file` empties it long before it writes.
 const EMPTIED_FOR: Duration = Duration::from_secs(10);
+
+/// For how long a guard that has vanished stays in force. One that moves to another file is in neither for a moment.
+const GUARD_MISSING_FOR: Duration = Duration::from_secs(3);
 
 /// Interval between checks for a missing pluggable component.
 const COMPONENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -34,6 +46,8 @@ struct Applied {
     sidecar: Arc<Sidecar>,
     loaded: Arc<Loaded>,
     configuration: Configuration,
+    /// The version of the files that its routes refer to.
+    referred: FilesVersion,
     /// The names of all components that its files have had.
     declared: BTreeSet<String>,
     /// Sockets of pluggable components for types that nothing served.
@@ -60,27 +74,79 @@ pub(super) fn start(node: &Arc<Node>) {
     let task = async move {
         loop {
             tokio::select! {
-                () = trigger.notified() => world.sleep(DEBOUNCE).await,
+                () = trigger.notified() => {}
                 () = world.sleep(interval), if follow => {}
                 () = component_appeared(&watched, &known, &*world) => {}
             }
-            let until = world.mono().plus(EMPTIED_FOR);
-            while has_emptied_file(&known) && world.mono() < until {
-                world.sleep(5 * DEBOUNCE).await;
-            }
-            let Some(node) = watched.upgrade() else { return };
             let before = folders(&known);
             if follow {
                 // Watch again, since a folder may have been replaced by another of the same name.
                 drop(std::mem::replace(&mut watcher, watch(&before, &trigger)));
             }
-            refresh_all(&node, &mut known).await;
-            if follow && folders(&known) != before {
+            let Some((node, version)) = read_at_rest(&watched, &known, &*world).await else {
+                return;
+            };
+            refresh_all(&node, &mut known, &version).await;
+            if !version.is_current() || follow && folders(&known) != before {
                 trigger.notify_one();
             }
         }
     };
     drop(node.world.spawn("resource reload", Box::pin(task)));
+}
+
+/// Waits until the files seem complete, and reads them into the node's cache. Returns their version; `None` if the node is gone.
+async fn read_at_rest(
+    node: &Weak<Node>,
+    known: &[Applied],
+    world: &dyn World,
+) -> Option<(Arc<Node>, FilesVersion)> {
+    let paths: Vec<PathBuf> = paths(known).into_iter().collect();
+    'changed: loop {
+        let version = FilesVersion::of(&paths);
+        let since = world.mono();
+        node.upgrade()?.resources.clear();
+        loop {
+            world.sleep(DEBOUNCE).await;
+            if !version.is_current() {
+                continue 'changed;
+            }
+            let node = node.upgrade()?;
+            let waited = world.mono().since(since);
+            let is_unfinished = waited < EMPTIED_FOR && has_emptied_file(known)
+                || waited < GUARD_MISSING_FOR
+                    && known.iter().any(|known| loses_guard(&node, known));
+            if !is_unfinished {
+                return Some((node, version));
+            }
+        }
+    }
+}
+
+/// Whether the files lack a guard that is in force. Files with errors change nothing, so they lose none.
+fn loses_guard(node: &Node, known: &Applied) -> bool {
+    let loaded = node.resources.read(&known.sidecar.settings().resources);
+    loaded.check().is_ok() && !guards(&known.loaded).is_subset(&guards(&loaded))
+}
+
+/// The documents and the guarded paths without which something is open, rather than missing.
+fn guards(loaded: &Loaded) -> BTreeSet<(&str, &str)> {
+    let mut guards = BTreeSet::new();
+    for resource in &loaded.resources {
+        let name = resource.head().name.as_str();
+        match &resource.body {
+            Body::WorkflowAccessPolicy(_) => guards.extend([(name, "")]),
+            Body::Gateway(document) => {
+                let Ok(Spec::Route(route)) = &document.spec else { continue };
+                let guarded = route.rules.iter().filter(|rule| rule.filters.policy.is_some());
+                guards.extend(
+                    guarded.flat_map(|rule| &rule.matches).map(|one| (name, one.path.as_str())),
+                );
+            }
+            _ => {}
+        }
+    }
+    guards
 }
 
 fn has_emptied_file(known: &[Applied]) -> bool {
@@ -95,6 +161,7 @@ fn snapshot(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {
         sidecar: Arc::clone(sidecar),
         loaded: node.resources.read(&settings.resources),
         configuration: Configuration::clone(&sidecar.host().configuration.load()),
+        referred: FilesVersion::of(&referred_files(&sidecar.host().components.load())),
         declared: BTreeSet::new(),
         sockets: sockets(node, sidecar),
         last_error: None,
@@ -126,25 +193,29 @@ async fn component_appeared(node: &Weak<Node>, known: &[Applied], world: &dyn Wo
     }
 }
 
-/// The folders of the resources, and of the files that those name.
-fn folders(known: &[Applied]) -> BTreeSet<PathBuf> {
-    let mut folders = BTreeSet::new();
-    for known in known {
-        let settings = known.sidecar.settings();
-        let named = known.loaded.resources.iter().flat_map(|it| match &it.body {
-            Body::Gateway(it) => it.files(),
-            _ => Vec::new(),
-        });
-        for path in settings.resources.iter().chain(&settings.configuration).chain(named) {
-            // An editor replaces a file by renaming another over it, so the folder is what has to be watched.
-            let folder = if path.is_dir() { Some(path.as_path()) } else { path.parent() };
-            let folder = folder.map(|folder| {
-                if folder.as_os_str().is_empty() { PathBuf::from(".") } else { folder.into() }
-            });
-            folders.extend(folder);
-        }
+/// The contracts and `.proto` files of a gateway, with all that they import.
+fn referred_files(components: &Components) -> Vec<PathBuf> {
+    Gateway::among(components).map(|gateway| gateway.table().files()).unwrap_or_default()
+}
+
+/// The paths of the resources and configurations, and the files that those refer to.
+fn paths(known: &[Applied]) -> BTreeSet<PathBuf> {
+    let mut paths = BTreeSet::new();
+    for Applied { sidecar, .. } in known {
+        let settings = sidecar.settings();
+        paths.extend(settings.resources.iter().chain(&settings.configuration).cloned());
+        paths.extend(referred_files(&sidecar.host().components.load()));
     }
-    folders
+    paths
+}
+
+/// The folders to watch. An editor replaces a file by renaming another over it, so watching the file would not do.
+fn folders(known: &[Applied]) -> BTreeSet<PathBuf> {
+    let folder_of = |path: PathBuf| {
+        let folder = if path.is_dir() { path.as_path() } else { path.parent()? };
+        Some(if folder.as_os_str().is_empty() { PathBuf::from(".") } else { folder.into() })
+    };
+    paths(known).into_iter().filter_map(folder_of).collect()
 }
 
 /// Without a watcher (no inotify, no watches left), only the interval triggers reloads.
@@ -169,13 +240,17 @@ fn watch(folders: &BTreeSet<PathBuf>, trigger: &Arc<Notify>) -> Option<Recommend
     Some(watcher)
 }
 
-async fn refresh_all(node: &Node, known: &mut [Applied]) {
-    node.resources.clear();
+async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion) {
+    let names = node.check_names_again();
+    node.list_findings();
     // Merge the identical notices of apps that share a folder.
     let mut notices: BTreeMap<Notice, Vec<String>> = BTreeMap::new();
     for known in known {
-        let notice = match refresh(node, known).await {
+        let refreshed = if names.is_ok() { refresh(node, known, version).await } else { Ok(None) };
+        let notice = match names.as_ref().and(refreshed.as_ref()) {
             Ok(None) => continue,
+            // The error may come from a mix of two versions. The next round tells.
+            Err(_) if !version.is_current() => continue,
             Ok(Some(changes)) => Notice::plain(format!("resources reloaded: {changes}")),
             Err(failure) => {
                 let last_error = failure.to_string();
@@ -213,8 +288,12 @@ async fn refresh_all(node: &Node, known: &mut [Applied]) {
     node.print_notices();
 }
 
-/// Reloads one app; returns a description of the changes, if there are any.
-async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Failure> {
+/// Reloads one app from this `version` of the files; returns a description of the changes, if any were applied.
+async fn refresh(
+    node: &Node,
+    known: &mut Applied,
+    version: &FilesVersion,
+) -> Result<Option<String>, Failure> {
     let settings = known.sidecar.settings();
     let loaded = node.resources.read(&settings.resources);
     loaded.check()?;
@@ -232,6 +311,9 @@ async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Fai
         let later = if later.is_empty() { later } else { format!(" ({later} after a restart)") };
         changes.push(format!("configuration changed{later}"));
     }
+    if changes.is_empty() && !known.referred.is_current() {
+        changes.push("a file that a route refers to changed".to_owned());
+    }
     let sockets = sockets(node, &known.sidecar);
     let offered = sockets.iter().filter(|(kind, socket)| known.sockets.get(*kind) != Some(socket));
     changes.extend(offered.map(|(kind, _)| format!("a pluggable component offers {kind}")));
@@ -245,10 +327,20 @@ async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Fai
         known.last_error = None;
         return Ok(None);
     }
+    if !version.is_current() {
+        return Ok(None);
+    }
     Resolution::read(&configuration, &node.world)?;
     let previous = Some((&*previous, &*secrets));
     let building = components::build(node, settings, &configuration, &loaded, previous);
     let mut built = Box::pin(building).await?;
+    // Building has read the files that routes refer to.
+    let referred = referred_files(&built.components);
+    let referred_version = FilesVersion::of(&referred);
+    if !referred.is_empty() && !version.is_current() {
+        return Ok(None);
+    }
+    known.referred = referred_version;
     built.issues.extend(issues);
     known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
     known.loaded = loaded;

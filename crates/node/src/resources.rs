@@ -4,7 +4,7 @@ use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure, source};
 use outrigger_resources::{Body, Component, Issue, Origin, Resource, Severity};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
 };
@@ -84,22 +84,6 @@ impl Cache {
         Arc::clone(loaded)
     }
 
-    /// A notice for each loaded resource whose scopes match none of `apps`, which must be all apps.
-    pub(super) fn unused_by(&self, apps: &[&str]) -> BTreeSet<String> {
-        let cache = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        let heads = cache.values().flat_map(|loaded| loaded.resources.iter().map(Resource::head));
-        let unused = heads.filter(|head| {
-            !head.scopes.is_empty() && !head.scopes.iter().any(|scope| apps.contains(&&**scope))
-        });
-        let line = |name: &str, scopes: &[String]| {
-            format!(
-                "{name} is not scoped to any app of the run file, only to {}",
-                scopes.join(", ")
-            )
-        };
-        unused.map(|head| line(&head.name, &head.scopes)).collect()
-    }
-
     pub(super) fn clear(&self) {
         self.read.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -144,6 +128,11 @@ pub(super) fn is_default(component: &Component) -> bool {
 }
 
 impl Loaded {
+    /// The resources from files, without the default components.
+    pub(super) fn written(&self) -> impl Iterator<Item = &Resource> {
+        self.resources.iter().filter(|one| *one.origin.file != *Path::new(DEFAULTS_FILE))
+    }
+
     /// The names of the default components, or of the others.
     pub(super) fn component_names(&self, defaults: bool) -> impl Iterator<Item = &str> {
         self.resources.iter().filter_map(move |one| match &one.body {
@@ -243,21 +232,6 @@ mod tests {
         let with = |defaults| Cache::new(defaults).read(&paths).components("any", "").len();
         assert_eq!((with(true), with(false)), (5, 0));
         assert_eq!(Cache::new(false).read(&[]).resources.len(), 0);
-    }
-
-    #[test]
-    fn resources_scoped_to_no_app_are_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let scoped = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: store}\nspec: {type: state.outrigger, version: v1}\nscopes: [helo]\n";
-        std::fs::write(folder.path().join("store.yaml"), scoped).unwrap();
-        let cache = Cache::new(true);
-        cache.read(&[folder.path().to_owned()]);
-        let unused = cache.unused_by(&["one", "two"]);
-        assert!(
-            unused.iter().eq(["store is not scoped to any app of the run file, only to helo"]),
-            "{unused:?}"
-        );
-        assert!(cache.unused_by(&["one", "helo"]).is_empty());
     }
 
     #[test]

@@ -7,7 +7,12 @@ use super::{
     resolution::Resolution,
     resources::{self, Loaded},
 };
-use crate::{ports::WhenTaken, settings::app::AppSettings, telemetry};
+use crate::{
+    check::{VARIABLE_NOT_SET, list_as_problem},
+    ports::WhenTaken,
+    settings::app::AppSettings,
+    telemetry,
+};
 use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue};
 use outrigger_calls::{
@@ -20,10 +25,12 @@ use outrigger_command::{
 };
 use outrigger_coordination::App;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_resources::{AccessControl, Action, Configuration, Issue, Severity};
+use outrigger_resources::{
+    AccessControl, Action, Configuration, Issue, Severity, system::is_unresolved,
+};
 use outrigger_server::{
-    AppConnection, HealthWatch, Host, HostParts, Settings, Surface, serve_grpc, serve_http,
-    serve_metrics, watch_app, watch_outages,
+    AppConnection, HealthWatch, Host, HostParts, Settings, Surface, problems::Reported, serve_grpc,
+    serve_http, serve_metrics, watch_app, watch_outages,
 };
 use std::{
     fmt,
@@ -65,6 +72,8 @@ struct State {
     attached: bool,
     endpoints: Vec<HttpEndpoint>,
     secrets: Arc<Fetched>,
+    /// The listed problems of its resources, such as a secret that is missing.
+    unresolved: Vec<Reported>,
     default_resources: bool,
     /// Whether a drain has begun; the app is not attached again after that.
     leaving: bool,
@@ -119,15 +128,7 @@ impl Sidecar {
         }
         // Cannot fail: the host is new.
         drop(host.registry.set(node.registry_view()));
-        let state = State {
-            registration: register(&node.directory, &settings, channel.as_ref()),
-            health: None,
-            attached: false,
-            endpoints: Vec::new(),
-            secrets: Arc::default(),
-            default_resources: false,
-            leaving: false,
-        };
+        let state = State::new(register(&node.directory, &settings, channel.as_ref()));
         let sidecar = Arc::new(Self {
             index,
             settings,
@@ -390,14 +391,19 @@ impl Sidecar {
         let milder = loaded.issues.iter().filter(|issue| issue.severity != Severity::Error);
         let milder = milder.chain(&built.issues);
         node.notice(milder.map(Notice::from));
-        let misspelt = loaded.resources.iter().filter_map(|one| one.misspelt_scope(self.app_id()));
-        node.notice(misspelt.map(|issue| Notice::from(&issue)));
+        let unresolved = built
+            .issues
+            .iter()
+            .filter(|issue| is_unresolved(issue) || issue.code == VARIABLE_NOT_SET);
+        let unresolved = unresolved.map(|issue| list_as_problem(&self.host, issue)).collect();
         let metrics = self.host.metrics.configure(&configuration.metrics);
         node.notice(metrics.err().map(Notice::plain));
-        let components = built.components.with_state_of(&self.host.components.load());
-        self.host.use_components(Arc::new(components));
+        let configuration = Arc::new(configuration);
+        let mut components = built.components.with_state_of(&self.host.components.load());
+        components.configuration = Some(Arc::clone(&configuration));
         if let Some(channel) = &self.channel {
-            channel.set_access(access_list(&configuration.access_control));
+            let filter = components.app_pipeline.clone().map(|pipeline| pipeline as _);
+            channel.set_guards(access_list(&configuration.access_control), filter);
             let inbound = match (built.inbound, channel.inbound()) {
                 (Some(inbound), Some(before)) => Some(inbound.with_state_of(&before)),
                 (inbound, _) => inbound,
@@ -409,8 +415,11 @@ impl Sidecar {
         }
         let sampling = telemetry::sampling(&node.environment, &configuration.tracing);
         self.host.settings.sampling_rate.set(sampling);
-        self.host.configuration.store(Arc::new(configuration));
+        // The restrictions come first, so that a new component is never there without them.
+        self.host.configuration.store(configuration);
+        self.host.use_components(Arc::new(components));
         let mut state = self.state();
+        state.unresolved = unresolved;
         state.endpoints = built.endpoints;
         state.secrets = Arc::new(built.secrets);
         state.default_resources = loaded.defaults;
@@ -472,6 +481,19 @@ impl Sidecar {
 }
 
 impl State {
+    fn new(registration: Registration) -> Self {
+        Self {
+            registration,
+            health: None,
+            attached: false,
+            endpoints: Vec::new(),
+            secrets: Arc::default(),
+            unresolved: Vec::new(),
+            default_resources: false,
+            leaving: false,
+        }
+    }
+
     fn is_app_healthy(&self) -> bool {
         self.health.as_ref().is_none_or(|health| health.now() == Health::Healthy)
     }

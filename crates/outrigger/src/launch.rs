@@ -6,7 +6,9 @@ use outrigger_command::{
     supervise::Command,
 };
 use outrigger_node::{
-    Notice, find_resources, resources,
+    Notice,
+    check::Subject,
+    find_resources, resources,
     settings::{
         Layers, Origin,
         app::AppSettings,
@@ -14,7 +16,10 @@ use outrigger_node::{
         read_environment, row,
     },
 };
-use outrigger_resources::run_file::{self, App, LogDestination};
+use outrigger_resources::{
+    run_file::{self, App, LogDestination, RunFile},
+    system::Extent,
+};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -31,6 +36,17 @@ pub(crate) struct Launch {
     pub(crate) run_file: Option<PathBuf>,
     /// Notices for the user.
     pub(crate) notices: Vec<Notice>,
+}
+
+impl Launch {
+    /// Its apps, for the check of their files.
+    pub(crate) fn subject(&self) -> Subject {
+        Subject {
+            apps: self.apps.iter().map(|app| app.settings.clone()).collect(),
+            extent: if self.run_file.is_some() { Extent::RunFile } else { Extent::Partial },
+            ..Subject::default()
+        }
+    }
 }
 
 /// One app.
@@ -155,16 +171,24 @@ pub(crate) fn from_run_file(
         Failure::new("OUTR-0024", Exit::Usage, "the run file cannot be used").at(path.display())
     })?;
     let path = &file.origin.file;
-    let folder = path.parent().unwrap_or(Path::new(""));
-    let apps = file.apps.iter().map(|app| app_from_run_file(layers, folder, app));
-    let mut apps: Vec<_> = apps.collect::<Result<_, _>>()?;
-    apps.extend(gateway_beside(layers, &apps)?);
     Ok(Launch {
-        apps,
+        apps: apps_of(layers, &file)?,
         node: NodeSettings::read(layers, environment, ComponentsMode::Auto)?,
         run_file: Some(path.canonicalize().unwrap_or_else(|_| path.to_path_buf())),
         notices: issues.iter().map(Notice::from).collect(),
     })
+}
+
+/// The plans for the apps of a run file, and for the gateway if they have routes.
+///
+/// # Errors
+/// When an app's settings are out of range.
+pub(crate) fn apps_of(layers: &Layers, file: &RunFile) -> Result<Vec<AppLaunch>, Failure> {
+    let folder = file.origin.file.parent().unwrap_or(Path::new(""));
+    let apps = file.apps.iter().map(|app| app_from_run_file(layers, folder, app));
+    let mut apps: Vec<_> = apps.collect::<Result<_, _>>()?;
+    apps.extend(gateway_beside(layers, &apps)?);
+    Ok(apps)
 }
 
 /// The plan for one app of a run file in `folder`. The app's own values override the common ones.

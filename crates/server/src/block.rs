@@ -168,9 +168,19 @@ impl Blocks {
     /// The parts of the API, as allow and deny lists name them.
     #[must_use]
     pub fn api_names(&self) -> Vec<&'static str> {
-        let routes = self.routes.all().map(|(_, _, api)| api);
-        let names: BTreeSet<_> = routes.chain(self.methods.apis()).collect();
+        let names: BTreeSet<_> = self.api_versions().into_iter().map(|(name, _)| name).collect();
         names.into_iter().collect()
+    }
+
+    /// Those parts, once with each version in which they are served.
+    #[must_use]
+    pub fn api_versions(&self) -> Vec<(&'static str, &'static str)> {
+        let routes = self
+            .routes
+            .all()
+            .map(|(_, version, api)| (api, crate::http::route::short_version(version)));
+        let all: BTreeSet<_> = routes.chain(self.methods.apis()).collect();
+        all.into_iter().collect()
     }
 
     /// The route table.

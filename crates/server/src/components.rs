@@ -10,7 +10,8 @@ use crate::{
     policies::{CallPolicies, ComponentPolicy},
 };
 use outrigger_resources::{
-    Subscription, WorkflowAccessPolicy, saga::WorkflowResource, type_catalog::HostPort,
+    Configuration, Subscription, WorkflowAccessPolicy, saga::WorkflowResource,
+    type_catalog::HostPort,
 };
 use std::{
     any::{Any, TypeId},
@@ -123,6 +124,9 @@ pub struct Components {
     pub http_pipeline: Option<Arc<Pipeline>>,
     /// The middleware for calls to the app.
     pub app_pipeline: Option<Arc<Pipeline>>,
+    /// The configuration that they were built with. A check that needs both takes it from here, so that a reload cannot come
+    /// between the two.
+    pub configuration: Option<Arc<Configuration>>,
 }
 
 impl Components {

@@ -321,6 +321,18 @@ impl Host {
         host
     }
 
+    /// Calls `read` with the configuration that belongs to `components`.
+    pub fn with_configuration_of<T>(
+        &self,
+        components: &Components,
+        read: impl FnOnce(&Configuration) -> T,
+    ) -> T {
+        match &components.configuration {
+            Some(configuration) => read(configuration),
+            None => read(&self.configuration.load()),
+        }
+    }
+
     /// Replaces the components, and counts the new ones in the metrics.
     pub fn use_components(self: &Arc<Self>, components: Arc<Components>) {
         self.blocks.iter().for_each(|block| block.use_components(self, &components));

@@ -32,6 +32,7 @@ const SLOW: &[(&str, &[&str])] = &[
             "cluster::restarts::events_in_flight_stay_with_their_handlers",
             "once::javascript_on_three_nodes",
             "once::python_on_three_nodes",
+            "protections::a_thousand_reloads_open_nothing",
             // Seven runtimes under load must recover within a set time, which takes the release build.
             "outages::every_block_outlasts_faults_of_machines_and_networks",
         ],

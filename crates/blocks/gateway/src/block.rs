@@ -108,6 +108,8 @@ impl Block for GatewayBlock {
                 .next("correct them; the old certificate stays in use"),
             )
         });
-        problems.collect()
+        let of_tokens =
+            Gateway::among(&components).map(|it| it.table.token_problems(&host.storage_name()));
+        problems.chain(of_tokens.unwrap_or_default()).collect()
     }
 }

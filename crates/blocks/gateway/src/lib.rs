@@ -15,7 +15,7 @@
 //! | `ports.rs`, `tls.rs` | listening, and certificates |
 //! | `serve.rs`, `client.rs`, `upload.rs`, `refusal.rs` | the way of a request: who has sent it, its body, and how it is refused |
 //! | `filters.rs`, `cors.rs`, `session.rs` | what a rule changes |
-//! | `policy.rs`, `keys.rs` | who may use a rule |
+//! | `policy.rs`, `keys.rs`, `guards.rs` | who may use a rule, and whether another rule lets clients around that |
 //! | `backend.rs`, `compose.rs`, `grpc_json.rs` | the calls that answer it |
 #![forbid(unsafe_code)]
 
@@ -29,6 +29,7 @@ mod cors;
 mod explain;
 mod filters;
 mod grpc_json;
+mod guards;
 mod keys;
 mod matching;
 mod metrics;

@@ -183,6 +183,23 @@ impl Paths {
 }
 
 impl Hosts {
+    /// Copies in lower case of the guarded entries whose paths have capital letters. A folded path could not match the originals.
+    pub(crate) fn folded_guards(&self) -> Self {
+        let mut folded = Self::default();
+        for (host, paths) in &self.0 {
+            for Entry { rule, spec, .. } in paths.all.iter().map(|entry| &**entry) {
+                let is_guarded = rule.policy.as_ref().is_some_and(|policy| policy.is_restricted());
+                let path = spec.path.to_ascii_lowercase();
+                if is_guarded && spec.kind != PathMatch::Regex && path != spec.path {
+                    let copy = Entry::new(rule, Match { path, ..spec.clone() });
+                    folded.0.entry(host.clone()).or_default().all.extend(copy.map(Arc::new));
+                }
+            }
+        }
+        folded.0.values_mut().for_each(Paths::index);
+        folded
+    }
+
     /// The entry that wins. `looked_at` gets the headers on which that has depended.
     pub(crate) fn find(
         &self,

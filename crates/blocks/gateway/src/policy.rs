@@ -1,7 +1,8 @@
 //! [`Policy`]: who may use a rule, how often, and with which requests. Tokens and conditions are checked by the middleware's code.
 
 use crate::{
-    api::codes, client::Sender, keys::Keys, matching::header_name, refusal::Refusal, upload,
+    api::codes, client::Sender, keys::Keys, matching::header_name, refusal::Refusal, table::Table,
+    upload,
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderName, HeaderValue, StatusCode, header, request::Parts};
@@ -12,11 +13,12 @@ use outrigger_resources::gateway::{Jwt, RoutePolicy};
 use outrigger_server::{
     Host,
     middleware::{self, Claims, MiddlewareContext, Pipeline},
+    problems::ListedProblem,
 };
 use outrigger_transcoding::Transcoder;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
-use std::sync::Arc;
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
 /// What is percent-encoded in a subject, besides all that is not ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
@@ -81,6 +83,30 @@ fn broken(Violation { status, place, message, allowed }: Violation) -> Refusal {
     if allowed.is_empty() { refusal } else { refusal.header(header::ALLOW, allowed.join(", ")) }
 }
 
+impl Table {
+    /// The files that were read for its policies: OpenAPI documents, `.proto` files, and all that these refer to.
+    #[must_use]
+    pub fn files(&self) -> Vec<PathBuf> {
+        let mut files = BTreeSet::<&PathBuf>::new();
+        for policy in self.named.policies.values() {
+            files.extend(policy.contract.iter().flat_map(|it| it.files()));
+            files.extend(policy.transcoder.iter().flat_map(|it| it.files()));
+        }
+        files.into_iter().cloned().collect()
+    }
+
+    /// What its policies have noticed about tokens, as problems of `app`.
+    pub(crate) fn token_problems(&self, app: &str) -> Vec<ListedProblem> {
+        let mut problems = Vec::new();
+        for (name, policy) in &self.named.policies {
+            if let Some(jwt) = &policy.jwt {
+                problems.extend(jwt.problems(app, &format!("the RoutePolicy {name}")));
+            }
+        }
+        problems
+    }
+}
+
 impl Policy {
     /// The parts that `old` has unchanged are taken over, with their counts and keys.
     pub(crate) fn new(
@@ -90,12 +116,13 @@ impl Policy {
     ) -> Result<Arc<Self>, String> {
         let jwt = match (&spec.jwt, old.filter(|it| it.spec.jwt == spec.jwt)) {
             (_, Some(old)) => old.jwt.clone(),
-            (Some(Jwt { issuer, audience, jwks_url }), _) => handler(
+            (Some(Jwt { issuer, audience, jwks_url, require_expiry }), _) => handler(
                 "bearer",
                 &[
                     ("issuer", issuer),
                     ("audience", audience),
                     ("jwksURL", jwks_url.as_deref().unwrap_or_default()),
+                    ("requireExpiry", &require_expiry.to_string()),
                 ],
                 context,
             )?,
@@ -114,14 +141,12 @@ impl Policy {
             },
             |old| old.limiter.clone(),
         );
-        let contract = match old.filter(|it| it.spec.openapi == spec.openapi) {
-            Some(old) => old.contract.clone(),
-            None => spec
-                .openapi
-                .as_ref()
-                .map(|(file, _)| Contract::load(&file.path).map(Arc::new))
-                .transpose()?,
-        };
+        // Always read again: a file that the document refers to may have changed, which `spec` does not show.
+        let contract = spec
+            .openapi
+            .as_ref()
+            .map(|(file, _)| Contract::load(&file.path).map(Arc::new))
+            .transpose()?;
         Ok(Arc::new(Self {
             key_header: spec.api_key.as_deref().map(header_name).transpose()?,
             allow: spec
@@ -144,7 +169,7 @@ impl Policy {
 
     /// Whether it keeps anybody out.
     pub(crate) fn is_restricted(&self) -> bool {
-        self.jwt.is_some() || self.key_header.is_some() || self.allow.is_some()
+        self.spec.restricts()
     }
 
     /// Checks the client, and replaces its key by its identity.

@@ -4,7 +4,7 @@ use crate::{
     compose::Composition, cors::Cors, filters::HeaderChanges, matching::canonical, policy::Policy,
     session::Session,
 };
-use outrigger_resources::gateway as spec;
+use outrigger_resources::{gateway as spec, spellings::nearest};
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Debug)]
@@ -42,7 +42,10 @@ pub(crate) struct Named {
 }
 
 fn find<T>(all: &BTreeMap<String, Arc<T>>, kind: &str, name: &str) -> Result<Arc<T>, String> {
-    all.get(name).cloned().ok_or_else(|| format!("there is no {kind} called {name}"))
+    all.get(name).cloned().ok_or_else(|| match nearest(name, all.keys().map(String::as_str)) {
+        Some(near) => format!("there is no {kind} called {name}; did you mean {near}?"),
+        None => format!("there is no {kind} called {name}"),
+    })
 }
 
 impl Rule {

@@ -96,9 +96,12 @@ pub(crate) fn choose<'a>(
         !asked.path.ends_with('/')
             && !asked.path.bytes().any(|it| it.is_ascii_uppercase() || b";%".contains(&it))
     };
-    if has_policies && !asked.is_grpc && !is_plain() {
+    if has_policies && !asked.is_grpc && !(is_plain() && site.folded_guards.0.is_empty()) {
         let path = &format!("/{}", FoldedPath::new(asked.path).as_str());
-        let other = site.hosts.find(&Asked { path, ..*asked }, &mut Vec::new());
+        let folded = Asked { path, ..*asked };
+        let others =
+            [&site.hosts, &site.folded_guards].map(|hosts| hosts.find(&folded, &mut Vec::new()));
+        let other = others.into_iter().flatten().min_by_key(|other| other.precedence());
         let is_narrower = |other: &&Arc<Entry>| other.precedence() < entry.precedence();
         let skipped = other
             .filter(is_narrower)

@@ -33,10 +33,12 @@ pub struct Table {
 pub(crate) struct Site {
     pub(crate) listener: Listener,
     pub(crate) hosts: Hosts,
+    /// The guarded entries whose paths have capital letters, in lower case.
+    pub(crate) folded_guards: Hosts,
 }
 
 pub(crate) fn refused(origin: &Origin, why: impl Into<String>) -> Failure {
-    Failure::new("OUTR-0156", Exit::Usage, why).at(origin)
+    Failure::new("OUTR-0156", Exit::Usage, why).at(origin).shown(origin)
 }
 
 /// A route with its entries.
@@ -198,6 +200,6 @@ impl Site {
             }
         }
         hosts.0.values_mut().for_each(crate::matching::Paths::index);
-        Self { listener, hosts }
+        Self { listener, folded_guards: hosts.folded_guards(), hosts }
     }
 }

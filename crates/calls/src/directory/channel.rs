@@ -83,6 +83,21 @@ pub trait RequestFilter: Send + Sync {
     fn pass<'a>(&'a self, head: &'a mut Parts) -> BoxFuture<'a, Option<Response<Body>>>;
 }
 
+/// What a call has to pass. A reload replaces both at once.
+#[derive(Clone, Default)]
+pub(crate) struct Guards {
+    pub(crate) access: Option<Arc<AccessList>>,
+    pub(crate) request_filter: Option<Arc<dyn RequestFilter>>,
+}
+
+/// An extension of a call: the filter that `channel` had when the call passed its access list. Without it, a reload that trades
+/// the filter for an access list would let a waiting call past both.
+#[derive(Clone)]
+pub(crate) struct OwedFilter {
+    pub(crate) channel: Arc<AppChannel>,
+    pub(crate) filter: Arc<dyn RequestFilter>,
+}
+
 /// Sees every response of an app that has a certain header, before the caller does.
 pub struct ResponseHook {
     /// The header.
@@ -115,9 +130,7 @@ pub struct AppChannel {
     ready: AtomicBool,
     /// The capabilities that the app reports as not ready.
     unready: ArcSwapOption<BTreeSet<String>>,
-    access: ArcSwapOption<AccessList>,
-    /// The filter that invocations pass first.
-    request_filter: ArcSwapOption<Arc<dyn RequestFilter>>,
+    pub(crate) guards: ArcSwap<Guards>,
     gate: OnceLock<Box<dyn Gate>>,
     /// The app's inbound limits.
     inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
@@ -244,8 +257,7 @@ impl AppChannel {
             closed: ArcSwapOption::empty(),
             ready: AtomicBool::new(true),
             unready: ArcSwapOption::empty(),
-            access: ArcSwapOption::empty(),
-            request_filter: ArcSwapOption::empty(),
+            guards: ArcSwap::default(),
             gate: OnceLock::new(),
             inbound: ArcSwapOption::empty(),
             response_hook: OnceLock::new(),
@@ -447,7 +459,16 @@ impl AppChannel {
 
     /// Replaces the filter that invocations pass before the app's inbound limits.
     pub fn set_request_filter(&self, request_filter: Option<Arc<dyn RequestFilter>>) {
-        self.request_filter.store(request_filter.map(Arc::new));
+        self.set_guards(self.access(), request_filter);
+    }
+
+    /// Replaces the access list and the filter together, so that no call meets one of the old and one of the new.
+    pub fn set_guards(
+        &self,
+        access: Option<Arc<AccessList>>,
+        request_filter: Option<Arc<dyn RequestFilter>>,
+    ) {
+        self.guards.store(Arc::new(Guards { access, request_filter }));
     }
 
     /// Sets the gate that invocations pass after the filter. Only the first call has an effect.
@@ -477,7 +498,10 @@ impl AppChannel {
             let target = format!("{host}:{port}");
             return Err(CallError::Timeout { target, waiting_for: Phase::Start });
         }
-        let request_filter = self.request_filter.load().as_deref().map(Arc::clone);
+        let request_filter = match request.head.extensions.get::<OwedFilter>() {
+            Some(owed) if std::ptr::eq(&*owed.channel, self) => Some(Arc::clone(&owed.filter)),
+            _ => self.guards.load().request_filter.clone(),
+        };
         if let Some(request_filter) = request_filter
             && let Some(response) = request_filter.pass(&mut request.head).await
         {
@@ -751,12 +775,12 @@ impl AppChannel {
     /// The app's access list; `None` allows all callers.
     #[must_use]
     pub fn access(&self) -> Option<Arc<AccessList>> {
-        self.access.load_full()
+        self.guards.load().access.clone()
     }
 
     /// Replaces the app's access list.
     pub fn set_access(&self, access: Option<Arc<AccessList>>) {
-        self.access.store(access);
+        self.set_guards(access, self.guards.load().request_filter.clone());
     }
 
     /// The number of calls in flight.

@@ -18,6 +18,7 @@ mod table;
 mod target;
 
 pub use cells::Cells;
+pub(crate) use channel::OwedFilter;
 pub use channel::{
     AppChannel, AppTarget, CallbackTest, ChannelSettings, RequestFilter, ResponseHook,
 };

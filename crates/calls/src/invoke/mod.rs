@@ -45,6 +45,7 @@ pub use watched::{ABANDONED_AFTER, CallWatch};
 
 use crate::{
     Alternates, Body, CallError, Instances, OutboundClient, Target, Timeouts,
+    directory::OwedFilter,
     http_client::{Outgoing, correct_length, is_grpc},
     marks,
     peers::CallInfo,
@@ -171,13 +172,16 @@ impl Invoker {
         }
         let terms = Terms::of(&call, kind, header_deadline, now);
         let is_head = call.method == Method::HEAD;
-        check_access(&call)?;
+        let owed_filter = check_access(&call)?;
         if !is_http {
             grpc::check_protocol(call.target)?;
         }
         let info = needs_call_info(&call).then(|| CallInfo::from_access_query(&terms.access));
         let mut request = Outgoing::new(prepare(call)?).await;
         request.info = info;
+        if let Some(filter) = owed_filter {
+            request.head.extensions.insert(filter);
+        }
         if !is_http {
             request.budget = terms.timeouts.end_by;
         }
@@ -220,10 +224,10 @@ impl Invoker {
     }
 }
 
-pub(crate) fn check_access(call: &Invocation<'_>) -> Result<(), CallError> {
+pub(crate) fn check_access(call: &Invocation<'_>) -> Result<Option<OwedFilter>, CallError> {
     match call.target {
         Target::App(instances) => AccessQuery::of(call).check(instances, &call.method),
-        Target::Endpoint(_) | Target::Url(_) => Ok(()),
+        Target::Endpoint(_) | Target::Url(_) => Ok(None),
     }
 }
 
@@ -247,9 +251,19 @@ impl<'a> AccessQuery<'a> {
     }
 
     /// Checks the call against the callee's access list, with the path that is sent.
-    pub(super) fn check(&self, instances: &Instances, method: &Method) -> Result<(), CallError> {
-        let Some(channel) = instances.channels().first() else { return Ok(()) };
-        let Some(access) = channel.access() else { return Ok(()) };
+    /// Returns the filter that goes with that list.
+    pub(super) fn check(
+        &self,
+        instances: &Instances,
+        method: &Method,
+    ) -> Result<Option<OwedFilter>, CallError> {
+        let Some(channel) = instances.channels().first() else { return Ok(None) };
+        let guards = channel.guards.load();
+        let owed = guards
+            .request_filter
+            .clone()
+            .map(|filter| OwedFilter { channel: Arc::clone(channel), filter });
+        let Some(access) = &guards.access else { return Ok(owed) };
         let grpc = channel.protocol().is_grpc();
         let over = if grpc { Over::Grpc } else { Over::Http(method) };
         // Under an access list, neither the path nor the operation may be ambiguous.
@@ -258,7 +272,8 @@ impl<'a> AccessQuery<'a> {
                 return Err(CallError::BadPath(bad));
             }
         }
-        Ok(access.check(self.caller, over, self.operation())?)
+        access.check(self.caller, over, self.operation())?;
+        Ok(owed)
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) const TABLES: &[Table] = &[
                 "with `back`, how many writes may wait for the store; 1,000,000 by default",
             ),
             refused(
-                "keyPrefix ttlInSeconds primaryEncryptionKey secondaryEncryptionKey outboxPublishPubsub outboxPublishTopic durability",
+                "keyPrefix ttlInSeconds primaryEncryptionKey secondaryEncryptionKey allowUnencrypted outboxPublishPubsub outboxPublishTopic durability",
                 "a cache has these settings of its store, so write them there",
             ),
         ],
@@ -118,6 +118,7 @@ pub(super) const TABLES: &[Table] = &[
             used("issuer issuerURL", "who issues the tokens"),
             used("audience clientID", "whom they must be for"),
             used("jwksURL", "the issuer's keys, if it does not announce them"),
+            used("requireExpiry", "whether a token without `exp` is refused"),
         ],
     },
     Table {

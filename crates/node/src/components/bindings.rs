@@ -36,7 +36,7 @@ impl Builder<'_> {
                 Binding { output: None, input: Some(Arc::new(cron)) }
             }
             "bindings.localstorage" => {
-                let folder = self.file(component, settings.required("rootPath")?);
+                let folder = self.app.file_of(component, settings.required("rootPath")?);
                 let files = LocalFiles::open(&folder, world);
                 let files = files.map_err(|why| wrong("rootPath", format!("a folder ({why})")))?;
                 Binding { output: Some(Arc::new(files)), input: None }

@@ -20,7 +20,7 @@ impl Builder<'_> {
         let keys: Arc<dyn Keys> = if component.type_name.eq_ignore_ascii_case("crypto.dapr.jwks") {
             Arc::new(self.key_set(component, settings)?)
         } else {
-            let folder = self.file(component, settings.required("path")?);
+            let folder = self.app.file_of(component, settings.required("path")?);
             let opened = KeyFolder::open(&folder);
             Arc::new(
                 opened.map_err(|why| settings.malformed("path", &format!("a folder ({why})")))?,
@@ -51,7 +51,7 @@ impl Builder<'_> {
             let fetch: Fetch = Arc::new(move || Box::pin(std::future::ready(Ok(document.clone()))));
             return Ok(KeySet::new(fetch, Duration::MAX, world));
         }
-        let path = self.file(component, text);
+        let path = self.app.file_of(component, text);
         let read = move || fs::read(&path).map_err(|error| format!("{}: {error}", path.display()));
         let checked = read().and_then(|document| KeySet::check(&document));
         checked.map_err(|why| unusable(component, &why))?;

@@ -1,12 +1,18 @@
-//! The encryption keys of a state store, from its component.
+//! The encryption keys of a state store, from its component, and the refusal of an encrypted store that has none.
 
 use super::{Builder, backend::Backend};
-use outrigger_command::failure::Failure;
-use outrigger_resources::{Component, Settings, ValueSource};
-use outrigger_state::{Encryption, EncryptionKey, api::StateComponent};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_kernel::Deadline;
+use outrigger_resources::{Component, Issue, Settings, ValueSource};
+use outrigger_state::{Encryption, EncryptionKey, EncryptionMark, api::StateComponent};
+use std::{sync::Arc, time::Duration};
 
 /// The settings with the keys: the primary one, and the secondary one.
 const KEY_SETTINGS: [&str; 2] = ["primaryEncryptionKey", "secondaryEncryptionKey"];
+/// The setting with which a component without keys may write to an encrypted store.
+pub(super) const ALLOW_UNENCRYPTED: &str = "allowUnencrypted";
+/// How long a start or a reload waits for a store to say whether it is encrypted.
+const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether the setting `name` holds a key.
 pub(crate) fn is_key_setting(name: &str) -> bool {
@@ -21,21 +27,11 @@ impl Builder<'_> {
         settings: &Settings<'_>,
         backend: Backend,
     ) -> Result<Encryption, Failure> {
-        let [primary, secondary] = KEY_SETTINGS.map(|name| self.key(component, settings, name));
-        let (primary, secondary) = (primary?, secondary?);
+        let [primary, secondary] = keys(component, settings)?;
         let name = &component.head.name;
-        let before = self.previous.and_then(|previous| previous.of::<StateComponent>().get(name));
-        let was_encrypted = before.is_some_and(|store| store.encryption.primary.is_some());
-        let has_entry = component.entry(KEY_SETTINGS[0]).is_some();
-        if was_encrypted && !has_entry && secondary.is_none() {
-            self.notices.push(format!(
-                "{name} has lost its encryption keys: it cannot read its values, and writes unencrypted ones"
-            ));
-        }
-        if primary.is_none() && secondary.is_none() && has_entry {
-            self.notices.push(format!(
-                "the primaryEncryptionKey of {name} is empty: its values are stored unencrypted"
-            ));
+        if primary.is_some() && settings.switch(ALLOW_UNENCRYPTED)? == Some(true) {
+            let why = "the store has a primaryEncryptionKey; remove one of the two entries";
+            return Err(settings.unusable(ALLOW_UNENCRYPTED, why).into());
         }
         if primary.is_none() && secondary.is_some() {
             self.notices.push(format!(
@@ -45,28 +41,77 @@ impl Builder<'_> {
         Ok(Encryption { primary, secondary, is_external: backend == Backend::External })
     }
 
-    fn key(
-        &self,
+    /// Gives the state store `component`, which has been built, its mark. Fails if the store is encrypted and has no keys.
+    ///
+    /// This writes nothing, since the reload may still be refused, or the build be that of a dry run.
+    pub(super) async fn guard_encryption(
+        &mut self,
         component: &Component,
-        settings: &Settings<'_>,
-        setting: &'static str,
-    ) -> Result<Option<EncryptionKey>, Failure> {
-        let (text, entry) = (settings.text(setting), component.entry(setting));
-        let Some(entry) = entry else { return Ok(None) };
+        allows_unencrypted: bool,
+    ) -> Result<(), Failure> {
+        let name = &component.head.name;
+        // A shard has no keys of its own: its sharded store has them, and the mark.
+        if allows_unencrypted || self.shards.contains(name) {
+            return Ok(());
+        }
+        let Some(state) = self.built.of::<StateComponent>().get(name) else { return Ok(()) };
+        let mark = EncryptionMark::new(
+            Arc::clone(&self.node.world),
+            state.store.clone(),
+            state.encryption.clone(),
+            state.prefix.start(&self.app.id, &self.app.namespace, name),
+            name,
+        );
+        if state.encryption.primary.is_none() && state.encryption.secondary.is_none() {
+            let before = self.previous.and_then(|all| all.of::<StateComponent>().get(name));
+            if before.is_some_and(|before| before.encryption.primary.is_some()) {
+                return Err(keys_missing(component));
+            }
+            // A store that is down does not stop the start. Each write asks it again, until it responds.
+            drop(mark.before_write(Deadline::after(&*self.node.world, MARK_TIMEOUT)).await);
+            if mark.refuses_writes() {
+                return Err(keys_missing(component));
+            }
+        }
+        self.built.insert(name.clone(), Arc::new(mark));
+        Ok(())
+    }
+}
+
+/// The primary and the secondary key of a state store.
+pub(crate) fn keys(
+    component: &Component,
+    settings: &Settings<'_>,
+) -> Result<[Option<EncryptionKey>; 2], Issue> {
+    let [primary, secondary] = KEY_SETTINGS.map(|setting| {
+        // Both settings are declared as protections, so a key that was lost on its way here has been refused.
+        let Some((entry, text)) = component.entry(setting).zip(settings.text(setting)) else {
+            return Ok(None);
+        };
         // Stored values name their key, as in Dapr by the name of its secret.
         let name = match &entry.value {
-            ValueSource::Literal(_) if text.is_none() => return Ok(None),
             ValueSource::Literal(_) => "inline",
             ValueSource::Secret { name, .. } | ValueSource::Env(name) => name,
         };
-        // For other settings a reference that leads nowhere is a warning. Here it would store plain text.
-        let Some(text) = text else {
-            let warning = self.issues.iter().find(|issue| issue.origin == entry.origin);
-            let why = warning.map_or("the secret or variable is empty", |issue| &issue.message);
-            return Err(settings.unusable(setting, why).into());
-        };
         let why = "a key is 32, 48 or 64 hexadecimal digits, as `openssl rand -hex 32` prints them";
-        let key = EncryptionKey::from_hex(name, text.trim());
-        key.map(Some).ok_or_else(|| settings.unusable(setting, why).into())
-    }
+        EncryptionKey::from_hex(name, text.trim())
+            .map(Some)
+            .ok_or_else(|| settings.unusable(setting, why))
+    });
+    Ok([primary?, secondary?])
+}
+
+fn keys_missing(component: &Component) -> Failure {
+    let name = &component.head.name;
+    let what = format!(
+        "the state store {name} is encrypted, and its component has no primaryEncryptionKey"
+    );
+    Failure::new("OUTR-0015", Exit::Usage, what)
+        .at(&component.origin)
+        .why("it could not read its values, and would write unencrypted ones")
+        .help("give the component its primaryEncryptionKey")
+        .help(format!(
+            "to switch encryption off, give the key as secondaryEncryptionKey, run `outrigger state reencrypt {name}`, and then remove the key"
+        ))
+        .help(format!("if the key is lost, set {ALLOW_UNENCRYPTED} to true"))
 }

@@ -2,14 +2,15 @@
 
 use super::Builder;
 use crate::{
+    Notice,
     resources::{self, Loaded},
     settings::app::AppSettings,
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_gateway::{Gateway, GatewaySettings, Table};
-use outrigger_resources::Body;
+use outrigger_resources::{Body, Issue, Origin};
 use outrigger_server::middleware::MiddlewareContext;
-use std::sync::Arc;
+use std::{net::SocketAddr, path::Path, sync::Arc};
 
 /// Compiles the routes that `loaded` has for `app`.
 ///
@@ -21,26 +22,60 @@ pub fn route_table(
     context: &MiddlewareContext,
     previous: Option<&Table>,
 ) -> Result<Table, Failure> {
-    let all = loaded
-        .applying(&app.id, &app.namespace)
-        .filter_map(|it| if let Body::Gateway(it) = it { Some(&**it) } else { None });
-    let all: Vec<_> = all.collect();
-    let issues: Vec<_> =
-        all.iter().filter_map(|it| it.spec.as_ref().err()).flatten().cloned().collect();
-    resources::check(&issues, |count| {
+    let (table, issues) =
+        compile_routes(loaded, &app.id, &app.namespace, settings.listen, context, previous);
+    let mut table = usable(table, &issues)?;
+    table.notices.extend(issues.iter().map(|issue| Notice::from(issue).text));
+    Ok(table)
+}
+
+fn usable(table: Table, issues: &[Issue]) -> Result<Table, Failure> {
+    let heading = |count| {
         Failure::new(
             "OUTR-0016",
             Exit::Usage,
             format!("the routes cannot be used: {count} mistakes"),
         )
-    })?;
-    let mut table = Table::compile(&all, settings.listen, context, previous)?;
-    if !all.iter().any(|it| it.is_route()) {
+    };
+    resources::check(issues, heading).map(|()| table)
+}
+
+/// The table of the gateway `id`, and its issues. With an error among those, the table must not be served.
+pub(crate) fn compile_routes(
+    loaded: &Loaded,
+    id: &str,
+    namespace: &str,
+    listen: SocketAddr,
+    context: &MiddlewareContext,
+    previous: Option<&Table>,
+) -> (Table, Vec<Issue>) {
+    let all = loaded
+        .resources
+        .iter()
+        .filter_map(|it| if let Body::Gateway(it) = &it.body { Some(&**it) } else { None });
+    let (own, others): (Vec<_>, Vec<_>) =
+        all.partition(|it| it.head.applies_to(id, Some(namespace)));
+    let mistakes: Vec<_> =
+        own.iter().filter_map(|it| it.spec.as_ref().err()).flatten().cloned().collect();
+    if !mistakes.is_empty() {
+        return (Table::default(), mistakes);
+    }
+    let mut table = match Table::compile(&own, listen, context, previous) {
+        Ok(table) => table,
+        Err(failure) => {
+            return (
+                Table::default(),
+                vec![failure.into_issue(&Origin::file(Path::new("the routes")))],
+            );
+        }
+    };
+    if !own.iter().any(|it| it.is_route()) {
         table
             .notices
             .push("the gateway has no routes: name their folder with --resources-path".to_owned());
     }
-    Ok(table)
+    let issues = table.lost_guards(&own, &others);
+    (table, issues)
 }
 
 impl Builder<'_> {
@@ -51,8 +86,17 @@ impl Builder<'_> {
             outbound: Arc::clone(self.node.invoker.outbound()),
         };
         let previous = self.previous.and_then(Gateway::among);
-        let table =
-            route_table(loaded, (self.app, settings), &context, previous.map(|it| it.table()))?;
+        let AppSettings { id, namespace, .. } = self.app;
+        let (table, issues) = compile_routes(
+            loaded,
+            id,
+            namespace,
+            settings.listen,
+            &context,
+            previous.map(|it| it.table()),
+        );
+        let table = usable(table, &issues)?;
+        self.issues.extend(issues);
         self.notices.extend(table.notices.iter().cloned());
         self.built.insert(String::new(), Arc::new(Gateway::open(table, settings, previous)?));
         Ok(())

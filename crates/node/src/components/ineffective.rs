@@ -1,8 +1,8 @@
-//! Warnings about resources that have no effect because of what they name: policy targets, configurations and scopes.
+//! Warnings about resources that have no effect although their names are right: policy targets and configurations.
 
 use crate::settings::app::AppSettings;
 use outrigger_resources::{
-    Body, PolicyTarget, Resource, default_policy_names, spellings::nearest, type_catalog::Block,
+    Body, Component, PolicyTarget, Resource, default_policy_names, type_catalog::Block,
 };
 use std::path::PathBuf;
 
@@ -10,7 +10,6 @@ use std::path::PathBuf;
 pub fn warnings(bodies: &[&Body], all: &[Resource], app: &AppSettings) -> Vec<String> {
     let mut lines = policies(bodies, all);
     lines.extend(configurations(all, &app.configuration));
-    lines.extend(scopes(all, &app.id));
     lines
 }
 
@@ -28,24 +27,19 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
         let (policies, targets) = (&resource.policies, &resource.targets);
         let resource = &resource.head.name;
         for name in targets.components.keys() {
-            let block = components().find(|one| one.head.name == *name);
-            let why = match block.map(|found| Block::of(&found.type_name)) {
-                Some(Some(Block::State | Block::Pubsub | Block::Bindings | Block::Crypto)) => {
-                    continue;
-                }
-                Some(_) => {
-                    "policies apply only to state stores, brokers, bindings and cryptography"
-                        .to_owned()
-                }
-                None => {
-                    let near = nearest(name, components().map(|one| &*one.head.name));
-                    let near = near.map(|near| format!(". Did you mean {near}?"));
-                    format!("there is no such component{}", near.unwrap_or_default())
-                }
+            let component = components().find(|one| one.head.name == *name);
+            let takes_policies = |found: &Component| {
+                matches!(
+                    Block::of(&found.type_name),
+                    Some(Block::State | Block::Pubsub | Block::Bindings | Block::Crypto)
+                )
             };
-            lines.push(format!(
-                "the policies that {resource} names for the component {name} have no effect: {why}"
-            ));
+            if !component.is_none_or(takes_policies) {
+                lines.push(format!(
+                    "the policies that {resource} names for the component {name} have no effect: \
+                     policies apply only to state stores, brokers, bindings and cryptography"
+                ));
+            }
         }
         for (id, target) in &targets.apps {
             let named = &target.policies.names;
@@ -65,7 +59,10 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
 fn configurations(all: &[Resource], used: &[PathBuf]) -> Vec<String> {
     let stray = all.iter().filter(|resource| {
         let is_used = || used.iter().any(|path| same(path, &resource.origin.file));
-        matches!(resource.body, Body::Configuration(_)) && !is_used()
+        let Body::Configuration(configuration) = &resource.body else { return false };
+        // That case is a warning of `System::findings`.
+        let is_lost_protection = used.is_empty() && configuration.restricts();
+        !is_lost_protection && !is_used()
     });
     stray
         .map(|resource| {
@@ -81,36 +78,9 @@ fn same(one: &std::path::Path, other: &std::path::Path) -> bool {
     one == other || one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|o| o == one))
 }
 
-/// A warning for each resource whose scopes exclude `app` through a likely typo.
-fn scopes(all: &[Resource], app: &str) -> Vec<String> {
-    let mut lines = Vec::new();
-    for head in all.iter().map(Resource::head) {
-        if head.scopes.is_empty() || head.scopes.iter().any(|scope| scope == app) {
-            continue;
-        }
-        let scopes = head.scopes.iter().map(String::as_str);
-        match nearest(app, scopes).filter(|scope| !are_siblings(scope, app)) {
-            Some(scope) => lines.push(format!(
-                "{} is for the app {scope} and not for {app}: correct its scopes if that is a slip",
-                head.name
-            )),
-            None => tracing::info!("{} is for other apps: {}", head.name, head.scopes.join(", ")),
-        }
-    }
-    lines
-}
-
-/// Whether two names are alike on purpose: `cart1` and `cart2`, `service-a` and `service-b`.
-fn are_siblings(one: &str, other: &str) -> bool {
-    let stem = |name: &str| name.trim_end_matches(|c: char| c.is_ascii_digit()).to_owned();
-    let but_last =
-        |name: &str| name.char_indices().next_back().map(|(at, _)| name[..at].to_owned());
-    stem(one) == stem(other) || but_last(one) == but_last(other)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{configurations, policies, scopes};
+    use super::{configurations, policies};
     use outrigger_resources::Body;
     use std::path::Path;
 
@@ -149,24 +119,17 @@ spec:
         assert!(issues.is_empty(), "{issues:?}");
         let bodies: Vec<&Body> = found.iter().map(|document| &document.body).collect();
         let mut lines = policies(&bodies, &found);
-        assert_eq!(lines.len(), 3, "{lines:?}");
+        assert_eq!(lines.len(), 2, "{lines:?}");
         let unused =
             lines.iter().position(|line| line.starts_with("DefaultAppRetryPolicy does not"));
         lines.remove(unused.expect("a default that does not apply"));
         assert!(lines[0].contains("component locks"));
-        assert!(lines[1].ends_with("there is no such component. Did you mean store?"), "{lines:?}");
     }
 
     #[test]
-    fn misspelt_scopes_and_unused_configurations_are_reported() {
-        let file = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: store}\n\
-                    spec: {type: state.outrigger}\nscopes: [helo, cart1]\n---\n\
-                    apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: guard}\n";
+    fn unused_configurations_are_reported() {
+        let file = "apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: guard}\n";
         let (found, _) = outrigger_resources::parse(Path::new("r.yaml"), file.as_bytes());
-        assert_eq!(scopes(&found, "hello").len(), 1);
-        for app in ["helo", "cart1", "cart2", "other"] {
-            assert_eq!(scopes(&found, app), Vec::<String>::new(), "{app}");
-        }
         let lines = configurations(&found, &[]);
         assert!(lines.len() == 1 && lines[0].contains("--config r.yaml"), "{lines:?}");
         assert!(configurations(&found, &["r.yaml".into()]).is_empty());

@@ -14,7 +14,7 @@ mod endpoints;
 pub(crate) mod gateway;
 pub(super) mod ineffective;
 mod outbox;
-mod pipelines;
+pub(crate) mod pipelines;
 mod references;
 mod replicated;
 mod retention;
@@ -49,7 +49,7 @@ use outrigger_events::{
 use outrigger_keyspace::Durability;
 use outrigger_locks::api::{LOCK_CAPABILITIES, LockComponent};
 use outrigger_resources::{
-    Body, Component, ComponentBlock, Configuration, Direction, Issue, NamedValue, Settings,
+    Body, Component, ComponentBlock, Configuration, Direction, Issue, NamedValue, Other, Settings,
     Severity, Templates, ValueSource, spellings,
     type_catalog::{self, Block, HostPort},
 };
@@ -149,13 +149,14 @@ pub(super) async fn build(
                 builder.built.workflow_access.push((**policy).clone());
             }
             Body::Workflow(workflow) => builder.built.workflows.push((**workflow).clone()),
-            Body::Other(other) => builder.notices.push(format!(
+            Body::Other(other) if other.kind != Other::SLO => builder.notices.push(format!(
                 "{} {} is left out: this build does not serve that kind",
                 other.kind, other.head.name
             )),
             Body::Component(_)
             | Body::Configuration(_)
             | Body::Gateway(_)
+            | Body::Other(_)
             | Body::Resiliency(_) => {}
         }
     }
@@ -294,6 +295,10 @@ impl Builder<'_> {
             Some(Block::Crypto) => self.add_crypto(component, &settings)?,
             _ => return Ok(()),
         };
+        if is_state {
+            let allows_unencrypted = settings.switch(encryption::ALLOW_UNENCRYPTED)? == Some(true);
+            self.guard_encryption(component, allows_unencrypted).await?;
+        }
         let addresses = (backend == Backend::External).then(|| {
             let setting = |name: &str| {
                 let found = values.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -314,6 +319,11 @@ impl Builder<'_> {
     ) -> Result<(), Failure> {
         let issues =
             metadata::keys(&component.type_name, &component.version, served).check(settings);
+        self.report(issues)
+    }
+
+    /// Keeps the warnings among `issues`, and fails with the first error.
+    fn report(&mut self, issues: Vec<Issue>) -> Result<(), Failure> {
         if let Some(error) = issues.iter().find(|issue| issue.severity == Severity::Error) {
             return Err(error.into());
         }
@@ -373,7 +383,7 @@ impl Builder<'_> {
             uuid: &uuid,
         };
         templates.fill(component, &mut values)?;
-        self.issues.extend(issues);
+        self.report(issues)?;
         Ok(values)
     }
 
@@ -385,13 +395,6 @@ impl Builder<'_> {
     fn env(&self, name: &str) -> Option<String> {
         let own = self.app.environment.get(name);
         own.or_else(|| self.node.environment.get(name)).map(ToOwned::to_owned)
-    }
-
-    /// Resolves a path in a component: against the app's folder, as in Dapr, else against the component's file.
-    fn file(&self, component: &Component, path: &str) -> PathBuf {
-        let beside = component.origin.file.parent().unwrap_or(Path::new("")).join(path);
-        let from_app = self.app.folder.join(path);
-        if !from_app.exists() && beside.exists() { beside } else { from_app }
     }
 
     fn connector_context(&self, component: &Component) -> ConnectorContext {
@@ -644,13 +647,7 @@ impl Builder<'_> {
                 let variables = variables.chain(self.app.environment.pairs());
                 Arc::new(EnvSecrets::new(variables, settings.text("prefix").unwrap_or_default()))
             }
-            "secretstores.local.file" => {
-                let path = self.file(component, settings.required("secretsFile")?);
-                let multi_valued = settings.switch("multiValued")?.unwrap_or_default();
-                let separator = settings.text("nestedSeparator").unwrap_or(":");
-                let opened = FileSecrets::open(&path, separator, multi_valued);
-                Arc::new(opened.map_err(|reason| unusable(component, &reason))?)
-            }
+            "secretstores.local.file" => Arc::new(secrets_file(self.app, component, settings)?),
             kind => {
                 let opened = secrets::open(kind, settings, &self.connector_context(component))?;
                 opened.ok_or_else(|| no_connector(component))?
@@ -660,6 +657,27 @@ impl Builder<'_> {
         self.built.insert(name.clone(), Arc::new(secrets));
         Ok(Vec::new())
     }
+}
+
+impl AppSettings {
+    /// Resolves a path in a component: against the app's folder, as in Dapr, else against the component's file.
+    fn file_of(&self, component: &Component, path: &str) -> PathBuf {
+        let beside = component.origin.file.parent().unwrap_or(Path::new("")).join(path);
+        let from_app = self.folder.join(path);
+        if !from_app.exists() && beside.exists() { beside } else { from_app }
+    }
+}
+
+/// Reads the file of a component of the type `secretstores.local.file`.
+pub(crate) fn secrets_file(
+    app: &AppSettings,
+    component: &Component,
+    settings: &Settings<'_>,
+) -> Result<FileSecrets, Failure> {
+    let path = app.file_of(component, settings.required("secretsFile")?);
+    let multi_valued = settings.switch("multiValued")?.unwrap_or_default();
+    let separator = settings.text("nestedSeparator").unwrap_or(":");
+    FileSecrets::open(&path, separator, multi_valued).map_err(|reason| unusable(component, &reason))
 }
 
 fn durability(

@@ -1,20 +1,65 @@
 //! The middleware that a configuration puts before the API and before the app.
 
 use super::Builder;
+use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::metadata::ServedBy;
-use outrigger_resources::{Component, Handler, Settings};
+use outrigger_resources::{Component, Configuration, Handler, Settings};
 use outrigger_server::middleware::{self, MiddlewareContext, Pipeline, Spec, TYPES};
 use std::sync::Arc;
+
+const BEFORE_APP: &str = "appHttpPipeline";
+
+/// The pipelines before the API and before the app, each with its key.
+pub(crate) fn of(configuration: &Configuration) -> [(&'static str, &[Handler]); 2] {
+    [
+        ("httpPipeline", configuration.http_pipeline.as_deref().unwrap_or_default()),
+        (BEFORE_APP, configuration.app_http_pipeline.as_deref().unwrap_or_default()),
+    ]
+}
+
+pub(crate) fn refused(handler: &Handler, place: &str, why: &str) -> Failure {
+    let what = format!("the handler {} of {place} cannot be used", handler.name);
+    Failure::new("OUTR-0015", Exit::Usage, what).at(&handler.origin).why(why)
+}
+
+/// The one of `components` that a handler of the pipeline `place` names, if `app` can use it there.
+pub(crate) fn component_of<'c>(
+    handler: &Handler,
+    place: &str,
+    components: &[&'c Component],
+    app: &AppSettings,
+    configuration: &Configuration,
+) -> Result<&'c Component, Failure> {
+    let Handler { name, type_name, .. } = handler;
+    let refuse = |why: &str| Err(refused(handler, place, why));
+    let mut named = components.iter().filter(|one| one.head.name == *name);
+    let Some(component) = named.clone().find(|one| one.type_name == *type_name) else {
+        return refuse(&match named.next() {
+            Some(other) => format!("the component {name} has the type {}", other.type_name),
+            None => format!("there is no component {name} of type {type_name}"),
+        });
+    };
+    if !configuration.component_allowed(type_name, &component.version) {
+        return refuse("the configuration denies that type");
+    }
+    if place == BEFORE_APP
+        && component.is_guard()
+        && app.channel.as_ref().is_some_and(|app| app.is_grpc())
+    {
+        return refuse(
+            "the app speaks gRPC, so its calls would pass unchecked; give it a configuration with accessControl instead",
+        );
+    }
+    Ok(component)
+}
 
 impl Builder<'_> {
     /// Builds both pipelines. A missing component is an error, since skipping it could let forbidden requests pass.
     pub(super) fn add_pipelines(&mut self, components: &[&Component]) -> Result<(), Failure> {
-        let configuration = self.configuration;
-        let before_api = configuration.http_pipeline.as_deref().unwrap_or_default();
-        let before_app = configuration.app_http_pipeline.as_deref().unwrap_or_default();
-        self.built.http_pipeline = self.pipeline("httpPipeline", before_api, components)?;
-        self.built.app_pipeline = self.pipeline("appHttpPipeline", before_app, components)?;
+        let [(api_place, before_api), (app_place, before_app)] = of(self.configuration);
+        self.built.http_pipeline = self.pipeline(api_place, before_api, components)?;
+        self.built.app_pipeline = self.pipeline(app_place, before_app, components)?;
         let served = components.iter().filter(|one| TYPES.contains(&one.type_name.as_str()));
         for component in served {
             let (name, kind) = (&component.head.name, &component.type_name);
@@ -36,25 +81,10 @@ impl Builder<'_> {
         handlers: &[Handler],
         components: &[&Component],
     ) -> Result<Option<Arc<Pipeline>>, Failure> {
-        let refused = |handler: &Handler, why: &str| {
-            let what = format!("the handler {} of {place} cannot be used", handler.name);
-            Failure::new("OUTR-0015", Exit::Usage, what).at(&handler.origin).why(why)
-        };
         let mut specs = Vec::with_capacity(handlers.len());
         for handler in handlers {
             let Handler { name, type_name, selector, .. } = handler;
-            let named = |one: &&&Component| one.head.name == *name;
-            let component = components.iter().find(|one| named(one) && one.type_name == *type_name);
-            let Some(component) = component else {
-                let why = match components.iter().find(named) {
-                    Some(other) => format!("the component {name} has the type {}", other.type_name),
-                    None => format!("there is no component {name} of type {type_name}"),
-                };
-                return Err(refused(handler, &why));
-            };
-            if !self.configuration.component_allowed(type_name, &component.version) {
-                return Err(refused(handler, "the configuration denies that type"));
-            }
+            let component = component_of(handler, place, components, self.app, self.configuration)?;
             if !selector.is_empty() {
                 self.notices.push(format!(
                     "the selector of {name} in {place} has no effect: every request passes the handler"
@@ -67,6 +97,6 @@ impl Builder<'_> {
         let outbound = Arc::clone(self.node.invoker.outbound());
         let context = MiddlewareContext { world: Arc::clone(&self.node.world), outbound };
         middleware::pipeline(specs, &context)
-            .map_err(|(index, why)| refused(&handlers[index], &why))
+            .map_err(|(index, why)| refused(&handlers[index], place, &why))
     }
 }

@@ -1,7 +1,7 @@
 //! Resolves what components depend on before any is built: secret references, which may name an external store, and
 //! connections to pluggable components.
 //!
-//! A secret that is missing becomes an empty setting. A lookup that fails never does: the store's last answer stays in use, and
+//! A secret that is missing becomes an empty setting, unless that setting protects something. A lookup that fails never does: the store's last answer stays in use, and
 //! without one the component cannot be built.
 
 use super::{Builder, encryption::is_key_setting};

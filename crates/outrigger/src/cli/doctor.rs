@@ -2,7 +2,11 @@
 
 mod problems;
 
-use super::{cluster::Survey, registry};
+use super::{
+    check::{self, SystemArgs},
+    cluster::Survey,
+    registry,
+};
 use outrigger_command::{
     Context, Outcome,
     failure::Exit,
@@ -20,7 +24,7 @@ use outrigger_node::{
 use outrigger_platform as platform;
 use outrigger_resources::{Body, Resource, Severity};
 use serde_json::json;
-use std::{path::Path, process::ExitCode, sync::Arc};
+use std::{collections::BTreeSet, path::Path, process::ExitCode, sync::Arc};
 
 /// List the problems of this machine and of all apps. With --data-dir, runtimes of other data folders are left out.
 #[derive(Clone, Debug, clap::Args)]
@@ -30,6 +34,8 @@ pub(super) struct DoctorArgs {
     /// Resolve this app (`id` or `id.namespace`) with the configured name resolution, and show its addresses.
     #[arg(long, value_name = "APP")]
     resolve: Option<String>,
+    #[command(flatten)]
+    system: SystemArgs,
     #[command(flatten)]
     flags: Flags,
 }
@@ -80,13 +86,13 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
             data_folder(&layers, context, &mut findings);
             database(&layers, context, &mut findings).await;
             ports(&layers, context, &mut findings);
-            resources(&layers, &mut findings);
             let folder = data_dir::choose(layers.text("data.dir"), &context.environment);
             let folder = folder.ok().and_then(|it| it.canonicalize().ok());
             let mut running = context.running();
             if layers.is_set("data.dir") {
                 running.retain(|runtime| !has_another_folder(runtime, folder.as_deref()));
             }
+            resources(args.system, &layers, &running, context, &mut findings);
             runtimes(&running, context, &mut findings).await;
             cluster(&layers, context, &mut findings).await;
             problems::check(running, folder.is_some(), context, &mut findings).await;
@@ -317,29 +323,40 @@ fn without_connector(group: &'static str, resource: &Resource) -> Option<Finding
     Some(warn_if_hint(group, check, format!("{}; {}", feature.cause(), feature.remedy())))
 }
 
-fn resources(layers: &Layers, findings: &mut Vec<Finding>) {
+/// The findings of `outrigger check`.
+fn resources(
+    system: SystemArgs,
+    layers: &Layers,
+    running: &[Running],
+    context: &Context,
+    findings: &mut Vec<Finding>,
+) {
     let group = "resources";
-    let configured = layers.list("resources.paths").into_iter().map(Into::into).collect::<Vec<_>>();
-    let paths = outrigger_node::resource_paths(&configured, Path::new(""));
-    if paths.is_empty() {
-        findings.push(passed(group, "no resource folder; the defaults are used".to_owned()));
-        return;
-    }
-    let (found, issues) = outrigger_resources::load(&paths);
-    let shown: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-    let check = format!("{} resources in {} can be used", found.len(), shown.join(", "));
-    findings.extend(found.iter().filter_map(|resource| without_connector(group, resource)));
-    if issues.is_empty() {
-        return findings.push(passed(group, check));
-    }
-    for issue in issues {
-        let hint = format!("{}\n{}", issue, issue.remedy);
-        match issue.severity {
-            outrigger_resources::Severity::Error => {
-                findings.push(failed(group, check.clone(), hint))
-            }
-            _ => findings.push(warn_if_hint(group, check.clone(), hint)),
+    let (mut subject, issues) = match system.subject(layers, Vec::new()) {
+        Ok(found) => found,
+        Err(failure) => {
+            return findings.push(failed(group, "the apps' settings are valid", failure));
         }
+    };
+    // A runtime lists by itself a configuration that it was not given. Without one, assume a start with these same flags.
+    subject.is_folder_only &= !running.is_empty();
+    let checked = check::checked(&subject, issues, context);
+    let paths: BTreeSet<_> = subject.apps.iter().flat_map(|app| app.resources.clone()).collect();
+    let shown: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
+    let (found, _) = outrigger_resources::load(&Vec::from_iter(paths));
+    findings.extend(found.iter().filter_map(|resource| without_connector(group, resource)));
+    if shown.is_empty() {
+        findings.push(passed(group, "no resource folder; the defaults are used"));
+    } else if checked.findings.is_empty() {
+        findings.push(passed(
+            group,
+            format!("{} resources in {} can be used", checked.documents, shown.join(", ")),
+        ));
+    }
+    for issue in checked.findings {
+        let grade = if issue.severity == Severity::Error { Grade::Error } else { Grade::Warning };
+        let hint = format!("{}: {} {}\n{}", issue.origin, issue.severity, issue.code, issue.remedy);
+        findings.push(Finding { group, check: issue.message, grade, hint });
     }
 }
 

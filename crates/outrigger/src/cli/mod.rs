@@ -8,6 +8,7 @@ mod argv;
 mod backup;
 mod blocks;
 mod ca;
+mod check;
 mod cluster;
 mod completion;
 mod config;
@@ -96,6 +97,7 @@ enum CliCommand {
     Cluster(cluster::ClusterArgs),
     Host(host::HostArgs),
     Ca(ca::CaArgs),
+    Check(check::CheckArgs),
     Doctor(doctor::DoctorArgs),
     Config(Box<config::ConfigArgs>),
     Policy(Box<policy::PolicyArgs>),
@@ -211,6 +213,7 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::Ca(args) => Box::pin(ca::run(args, context)),
         CliCommand::Cluster(args) => Box::pin(cluster::run(args, context)),
         CliCommand::List(args) => Box::pin(list::run(args, context)),
+        CliCommand::Check(args) => Box::pin(ready(check::run(args, &context))),
         CliCommand::Doctor(args) => Box::pin(doctor::run(args, context)),
         CliCommand::Config(args) => Box::pin(config::run(*args, context)),
         CliCommand::Policy(args) => Box::pin(policy::run(*args, context)),

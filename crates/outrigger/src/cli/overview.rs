@@ -4,7 +4,7 @@ use clap::Command;
 
 /// Headings, and the commands under each. Every heading starts with "Commands", which is how `cargo xtask docs` finds them.
 const GROUPS: [(&str, &[&str]); 9] = [
-    ("Commands to run apps", &["demo", "run", "sidecar", "list", "stop"]),
+    ("Commands to run apps", &["demo", "check", "run", "sidecar", "list", "stop"]),
     (
         "Commands for calls and the gateway",
         &["invoke", "policy", "gateway", "route", "api-key", "openapi", "rollout"],

@@ -18,6 +18,7 @@ use outrigger_node::{
 use outrigger_resources::{
     Body, ComponentBlock, Direction, PolicyKind, Resource, SettingRow, Severity, policy_settings,
     resiliency_schema,
+    system::{AppGroup, System},
 };
 use outrigger_server::{
     http::Operation,
@@ -218,6 +219,10 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
     }
     for warning in out_of_scope(&loaded.resources, &app) {
         output::note(&warning);
+    }
+    let group = AppGroup { resources: &loaded.resources, ..AppGroup::default() };
+    for issue in (System { groups: vec![group], ..System::default() }).findings() {
+        output::note(&Notice::from(&issue).text);
     }
     let bodies: Vec<&Body> = loaded.applying(&app.id, &app.namespace).collect();
     let without_effect = ineffective(&bodies, &loaded.resources, &app);

@@ -79,6 +79,15 @@ pub(super) async fn serve(args: GatewayArgs, context: Context) -> Outcome {
     sidecar::serve(launch, options, &log, &layers, context.world).await
 }
 
+/// What a command needs to compile policies and middleware.
+pub(super) fn middleware_context(context: &Context) -> MiddlewareContext {
+    let world = Arc::clone(&context.world);
+    MiddlewareContext {
+        outbound: OutboundClient::new(OutboundSettings::default(), Arc::clone(&world) as _),
+        world,
+    }
+}
+
 fn usage(what: String) -> Failure {
     Failure::new("OUTR-0001", Exit::Usage, what)
 }
@@ -104,13 +113,10 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
     if !files.resources_path.is_empty() {
         app.resources.clone_from(&files.resources_path);
     }
-    let (loaded, format, world) =
-        (resources::read(&app.resources), files.output.format(), Arc::clone(&context.world));
+    let loaded = resources::read(&app.resources);
+    let format = files.output.format();
     loaded.check()?;
-    let middleware = MiddlewareContext {
-        outbound: OutboundClient::new(OutboundSettings::default(), Arc::clone(&world) as _),
-        world,
-    };
+    let middleware = middleware_context(context);
     let settings =
         app.gateway.as_ref().ok_or_else(|| Failure::internal("a gateway has no settings"))?;
     let table = route_table(&loaded, (&app, settings), &middleware, None)?;

@@ -134,6 +134,7 @@ pub(crate) async fn start(
     });
     let environment = options.environment.clone();
     let node = Node::open(launch.node.clone(), environment, Arc::clone(world) as _, on_shutdown);
+    node.check_names(launch.subject())?;
     node.open_store().await?;
     node.reserve_ports(launch.apps.iter().map(|app| &app.settings));
     let mut sidecars = Vec::with_capacity(launch.apps.len());
@@ -152,9 +153,6 @@ pub(crate) async fn start(
         banner::show(&banner::head(launch, &sidecars, (&node, console), &options));
     }
     node.notice(launch.notices.clone());
-    if launch.run_file.is_some() {
-        node.notice_unused_resources();
-    }
     node.print_notices();
     if options.as_dapr {
         banner::as_dapr(launch, &sidecars);

@@ -5,6 +5,7 @@ use serde_json::json;
 use std::path::Path;
 
 const FLAGS: [&str; 4] = ["--resources-path", "resources", "--data-dir", "data"];
+const KEYS_MISSING: &str = "is encrypted, and its component has no primaryEncryptionKey";
 const SECRETS: &str = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: keys}\n\
     spec: {type: secretstores.local.file, version: v1, metadata: [{name: secretsFile, value: keys.json}]}\n";
 
@@ -125,7 +126,57 @@ fn many_values_are_encrypted_anew_while_the_app_changes_them() {
     assert_eq!(get(port, "k1"), expected[1].to_string());
     sandbox.file("resources/keys.yaml", SECRETS);
     declare(&sandbox, "statestore", &[]);
-    running.until("has lost its encryption keys");
+    running.until(KEYS_MISSING);
+    assert_eq!(get(port, "k1"), expected[1].to_string());
+}
+
+#[test]
+fn an_encrypted_store_starts_without_keys_only_on_purpose() {
+    let key = "a1".repeat(16);
+    for (kind, settings) in [
+        ("outrigger", ""),
+        ("sharded", "{name: shards, value: 'embedded:a, embedded:b'},"),
+        ("replicated", "{name: site, value: eu}, {name: secret, value: sixteen characters},"),
+    ] {
+        let sandbox = Sandbox::new();
+        let declare = |entry: &str| {
+            let text = format!(
+                "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: statestore}}\n\
+                 spec: {{type: state.{kind}, version: v1, metadata: [{settings} {entry}]}}\n"
+            );
+            sandbox.file("resources/store.yaml", &text);
+        };
+        let saves = || {
+            let (running, port) = sandbox.sidecar(&FLAGS);
+            assert_eq!(set(port, "card", "1"), 204, "{kind}");
+            let listed = http(port, "GET", "/v1.0-alpha1/state/statestore", "").body;
+            assert!(listed.contains("card") && !listed.contains("encrypted"), "{listed}");
+            running.stop();
+        };
+        declare(&format!("{{name: primaryEncryptionKey, value: {key}}}"));
+        saves();
+        declare("{name: allowUnencrypted, value: 'true'}");
+        saves();
+
+        declare("");
+        let start = [
+            "sidecar",
+            "--app-id=app",
+            "--metrics-port=0",
+            "--dapr-http-port=0",
+            "--dapr-grpc-port=0",
+        ];
+        let (code, log) = sandbox.start(&[&start[..], &FLAGS].concat()).end();
+        assert!(code != 0 && log.contains(KEYS_MISSING), "{kind}: {log}");
+
+        declare(&format!("{{name: secondaryEncryptionKey, value: {key}}}"));
+        saves();
+        let reencrypt = ["state", "reencrypt", "statestore", "--app-id=app"];
+        let done = sandbox.output(&[reencrypt, FLAGS].concat());
+        assert!(done.status.success(), "{kind}: {done:?}");
+        declare("");
+        saves();
+    }
 }
 
 #[test]

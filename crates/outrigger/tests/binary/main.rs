@@ -6,6 +6,7 @@
 #![expect(clippy::too_many_lines, reason = "a list of flags is as long as there are flags")]
 
 mod admin;
+mod check;
 mod commands;
 mod console;
 mod dapr_cli;

@@ -112,8 +112,17 @@ impl Methods {
     }
 
     /// The API of each method.
-    pub(crate) fn apis(&self) -> impl Iterator<Item = &'static str> {
-        self.by_path.values().map(|rpc| rpc.api)
+    pub(crate) fn apis(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        self.by_path.values().map(|rpc| (rpc.api, version_of(rpc.name)))
+    }
+}
+
+/// The version of a method, as allow and deny lists name it.
+fn version_of(method: &str) -> &'static str {
+    match method {
+        name if name.ends_with("Alpha1") => "v1alpha1",
+        name if name.ends_with("Beta1") => "v1beta1",
+        _ => "v1",
     }
 }
 
@@ -247,11 +256,7 @@ impl Call {
     ) -> Answer<A> {
         let (host, method) = (&self.host, self.method);
         let Some((path, rpc)) = method else { return handling.await };
-        let version = match rpc.name {
-            name if name.ends_with("Alpha1") => "v1alpha1",
-            name if name.ends_with("Beta1") => "v1beta1",
-            _ => "v1",
-        };
+        let version = version_of(rpc.name);
         let answer = if host.configuration.load().api.permits(rpc.api, version, ApiProtocol::Grpc) {
             handling.await.and_then(|mut answer| {
                 let counted = Sending::new(&host.settings.body_memory, bytes(answer.get_ref()))?;

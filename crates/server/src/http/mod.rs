@@ -47,7 +47,7 @@ use message::decode;
 use outrigger_calls::{Body, body};
 use outrigger_coordination::WAIT_MAX;
 use outrigger_kernel::Deadline;
-use outrigger_resources::ApiProtocol;
+use outrigger_resources::{ApiAccess, ApiProtocol};
 use route::{Matched, Role, Route};
 use std::{
     borrow::Cow,
@@ -175,17 +175,17 @@ pub(crate) async fn handle_from(
     if let Some(answer) = preflight(&host.settings.allowed_origins, &parts) {
         return answer;
     }
-    let pipeline = host.components.load().http_pipeline.clone();
-    let pipeline_result = match pipeline.filter(|_| surface == Surface::Full) {
+    let components = host.components.load();
+    let pipeline_result = match components.http_pipeline.as_ref() {
         None => Ok(()),
-        Some(pipeline) => Box::pin(run_pipeline(&host, &pipeline, client, &mut parts)).await,
+        Some(it) => Box::pin(run_pipeline(&host, it, surface, client, &mut parts)).await,
     };
     let request_bytes = body.size_hint().exact();
     let trace =
         Trace::from_headers(&*host.world, &parts.headers, host.settings.sampling_rate.get());
     let (uri, named) = (std::mem::take(&mut parts.uri), header_timeout(&parts.headers));
     let cleaned = clean(uri.path());
-    let matched = permitted(&host, surface, host.blocks.routes.find(&parts.method, &cleaned));
+    let matched = route_for(&host, components, surface, &parts.method, &cleaned);
     let exchange = Exchange {
         host: &host,
         parts: &parts,
@@ -233,7 +233,7 @@ pub(crate) async fn handle_from(
         response_bytes: reply.body().size_hint().exact(),
         took,
     };
-    host.metrics.http_served(&served, &cleaned);
+    host.metrics.http_served(&served, &crate::calls::http::shown_path(&cleaned));
     if let Some(code) = code {
         host.metrics.failed(matched.api, code);
     }
@@ -289,6 +289,7 @@ fn unauthorized() -> Reply {
 async fn run_pipeline(
     host: &Host,
     pipeline: &Pipeline,
+    surface: Surface,
     client: Option<IpAddr>,
     parts: &mut Parts,
 ) -> Result<(), Fault> {
@@ -297,22 +298,35 @@ async fn run_pipeline(
         .routes
         .find(&parts.method, &clean(parts.uri.path()))
         .is_some_and(|m| m.is_probe());
-    if probe || !host.settings.admits(&parts.headers) {
+    if probe || surface != Surface::Full || !host.settings.admits(&parts.headers) {
         return Ok(());
     }
     let client = client.map(|address| address.to_canonical().to_string());
     pipeline.pass(&client.unwrap_or_default(), parts).await
 }
 
+/// The route of a request that has passed the pipeline of `components`. This is the request's last use of those.
+fn route_for<'a>(
+    host: &Host,
+    components: arc_swap::Guard<Arc<crate::Components>>,
+    surface: Surface,
+    method: &Method,
+    path: &'a str,
+) -> Matched<'a> {
+    let found = host.blocks.routes.find(method, path);
+    host.with_configuration_of(&components, |configuration| {
+        permitted(&configuration.api, surface, found)
+    })
+}
+
 /// The route to serve. One that this listener or the API allow and deny lists exclude counts as unmatched, so the
 /// request may still be an invocation by header.
-fn permitted<'a>(host: &Host, surface: Surface, found: Option<Matched<'a>>) -> Matched<'a> {
+fn permitted<'a>(lists: &ApiAccess, surface: Surface, found: Option<Matched<'a>>) -> Matched<'a> {
     let found = found.unwrap_or_else(|| Matched::without_path(&calls::BY_HEADER));
     if surface == Surface::Public {
         let public = found.is_public();
         return if public { found } else { Matched::without_path(&calls::NOT_FOUND) };
     }
-    let lists = &host.configuration.load().api;
     let served = |api: &str, version: &str| lists.permits(api, version, ApiProtocol::Http);
     if found.is_probe() || served(found.api, found.version) {
         found

@@ -107,6 +107,16 @@ pub(crate) const fn unlisted(
     }
 }
 
+/// The version in a path, as allow and deny lists name it.
+pub(crate) fn short_version(version: &str) -> &'static str {
+    match version {
+        "v1.0-alpha1" => "v1alpha1",
+        "v1.0-alpha2" => "v1alpha2",
+        "v1.0-beta1" => "v1beta1",
+        _ => "v1",
+    }
+}
+
 /// The routes of all blocks as they are searched: by the first segment of their paths, once for each version.
 pub struct Table(BTreeMap<&'static str, Vec<Row>>);
 
@@ -190,12 +200,7 @@ impl Table {
                 return None;
             }
             placeholders(route.path, rest, &mut [])?;
-            let version = match version {
-                "v1.0-alpha1" => "v1alpha1",
-                "v1.0-alpha2" => "v1alpha2",
-                "v1.0-beta1" => "v1beta1",
-                _ => "v1",
-            };
+            let version = short_version(version);
             Some(Matched { route, api, template, version, rest })
         })
     }

@@ -12,7 +12,13 @@ use outrigger_command::{
     output::{self, Column},
     target::{ClientArgs, data, seconds},
 };
-use outrigger_resources::{Body, Severity, json::Json, render, saga::WorkflowResource};
+use outrigger_resources::{
+    Body, Severity,
+    json::Json,
+    render,
+    saga::WorkflowResource,
+    system::{AppGroup, ComponentSource, System},
+};
 use outrigger_server::http::Operation;
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -84,6 +90,9 @@ impl Commands for Command {
             SagaCommand::Check { paths } => {
                 let names: Vec<_> = documents(paths)?.into_iter().map(|it| it.head.name).collect();
                 output::line(&format!("valid: {}", names.join(", ")));
+                output::note(
+                    "`outrigger check` looks up their apps and components in the whole system",
+                );
             }
             SagaCommand::Graph { paths, name } => {
                 let wanted = documents(paths)?
@@ -167,7 +176,13 @@ async fn start(
 
 /// The sagas and workflows at `paths`. Mistakes in any document there are printed.
 fn documents(paths: &[PathBuf]) -> Result<Vec<WorkflowResource>, Failure> {
-    let (resources, issues) = outrigger_resources::load(paths);
+    let (resources, mut issues) = outrigger_resources::load(paths);
+    let components = match resources.iter().any(|it| matches!(it.body, Body::Component(_))) {
+        true => ComponentSource::Files,
+        false => ComponentSource::Unknown,
+    };
+    let group = AppGroup { resources: &resources, components, ..AppGroup::default() };
+    issues.extend(System { groups: vec![group], ..System::default() }.findings());
     issues.iter().for_each(|issue| output::note(&render(issue, &source(&issue.origin))));
     let errors = issues.iter().filter(|issue| issue.severity == Severity::Error).count();
     let found = resources

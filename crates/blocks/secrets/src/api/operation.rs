@@ -1,7 +1,7 @@
 //! Secret operations shared by HTTP and gRPC: get and bulk get, limited to the secrets that the app may read.
 
 use crate::{Metadata, Secret, SecretStore, api::codes, metrics};
-use outrigger_server::{Component, Host, components, errors::Fault};
+use outrigger_server::{Component, Components, Host, components, errors::Fault};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// A secret store.
@@ -20,9 +20,9 @@ impl fmt::Debug for SecretComponent {
     }
 }
 
-fn find(host: &Host, name: &str) -> Result<Arc<SecretComponent>, Fault> {
+fn find(all: &Components, name: &str) -> Result<Arc<SecretComponent>, Fault> {
     let entries = [&codes::SECRET_STORES_NOT_CONFIGURED, &codes::SECRET_STORE_NOT_FOUND];
-    components::find(&host.components.load(), "secret", name, entries)
+    components::find(all, "secret", name, entries)
 }
 
 /// The secret called `name`, if the app may read it.
@@ -32,8 +32,9 @@ pub(super) async fn get(
     name: &str,
     metadata: &Metadata,
 ) -> Result<Secret, Fault> {
-    let component = find(host, store)?;
-    if !host.configuration.load().secret_allowed(store, name) {
+    let components = host.components.load_full();
+    let component = find(&components, store)?;
+    if !host.with_configuration_of(&components, |it| it.secret_allowed(store, name)) {
         let message = format!("access denied by policy to get {name:?} from {store:?}");
         return Err(Fault::new(&codes::SECRET_DENIED, message));
     }
@@ -52,7 +53,8 @@ pub(super) async fn get_bulk(
     store: &str,
     metadata: &Metadata,
 ) -> Result<BTreeMap<String, Secret>, Fault> {
-    let component = find(host, store)?;
+    let components = host.components.load_full();
+    let component = find(&components, store)?;
     let labels = (metrics::OPERATIONS, &component.name);
     let getting = component.store.bulk(metadata);
     let result = host.metrics.counted(&*host.world, labels, "bulk_get", getting).await;
@@ -60,7 +62,8 @@ pub(super) async fn get_bulk(
         let message = format!("could not get secrets from secret store {store}: {error}");
         Fault::new(&codes::SECRET_GET, message)
     })?;
-    let configuration = host.configuration.load();
-    all.retain(|name, _| configuration.secret_allowed(store, name));
+    host.with_configuration_of(&components, |it| {
+        all.retain(|name, _| it.secret_allowed(store, name))
+    });
     Ok(all)
 }

@@ -42,6 +42,12 @@ pub(super) async fn check(
     } else if report.findings.is_empty() && !stores.is_empty() {
         findings.push(passed(GROUP, "the running apps have no problems"));
     }
+    // A runtime lists the findings about its files, which may have been read here too.
+    let of_files: Vec<&str> =
+        findings.iter().filter(|it| it.group == "resources").map(|it| &*it.check).collect();
+    report
+        .findings
+        .retain(|problem| !of_files.iter().any(|message| problem.check.contains(message)));
     findings.append(&mut report.findings);
 }
 

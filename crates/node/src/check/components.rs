@@ -1,0 +1,160 @@
+//! What building the components would find in their settings, as far as that shows without their servers.
+
+use super::{Files, Group, VARIABLE_NOT_SET};
+use crate::{
+    components::{encryption, pipelines},
+    settings::app::AppSettings,
+};
+use outrigger_command::Environment;
+use outrigger_connectors::metadata::{self, ServedBy};
+use outrigger_resources::{
+    Body, Component, Issue, Settings, Severity, ValueSource, resolve, resolve_headers, resolve_tls,
+    spellings::nearest, type_catalog::Block,
+};
+use outrigger_server::middleware::{self, MiddlewareContext, Spec};
+use std::collections::BTreeMap;
+
+/// Stands for a value that only a server, or the environment of the real start, can give.
+const NOT_KNOWN: &str = "(not known)";
+
+pub(super) fn findings<'a>(
+    group: &Group<'a>,
+    files: &Files<'a>,
+    environment: &Environment,
+    context: &MiddlewareContext,
+) -> Vec<Issue> {
+    let mut issues = Vec::new();
+    let all = group
+        .loaded
+        .resources
+        .iter()
+        .filter_map(|it| if let Body::Component(it) = &it.body { Some(&**it) } else { None });
+    let stores =
+        all.filter(|component| Block::of(&component.type_name) == Some(Block::SecretStores));
+    let secrets =
+        Secrets { group, stores: stores.map(|store| (store.head.name.as_str(), store)).collect() };
+    for resource in &group.loaded.resources {
+        let Some(app) = group.user_of(resource) else { continue };
+        let secret = |store: &str, name: &str, key: &str| secrets.get(app, store, name, key);
+        let env = |name: &str| {
+            app.environment.get(name).or_else(|| environment.get(name)).map(str::to_owned)
+        };
+        match &resource.body {
+            Body::Component(component) => {
+                let (values, mut found) = resolve(component, &secret, &env);
+                found.extend(setting_findings(component, values));
+                found.extend(
+                    group
+                        .secret_files
+                        .get(&component.head.name)
+                        .and_then(|file| file.as_ref().err())
+                        .cloned(),
+                );
+                for mut issue in found {
+                    // A pipeline seldom has the variables of production.
+                    if component.ignore_errors == Some(true) || issue.code == VARIABLE_NOT_SET {
+                        issue.severity = issue.severity.min(Severity::Warning);
+                    }
+                    issues.push(issue);
+                }
+            }
+            Body::HttpEndpoint(endpoint) => {
+                issues.extend(resolve_headers(endpoint, &secret, &env).1);
+                issues.extend(resolve_tls(endpoint, &secret, &env).1);
+            }
+            _ => {}
+        }
+    }
+    for app in &group.apps {
+        issues.extend(pipeline_findings(group, files, app, context));
+    }
+    issues
+}
+
+/// The secret stores of a group.
+struct Secrets<'a> {
+    group: &'a Group<'a>,
+    stores: BTreeMap<&'a str, &'a Component>,
+}
+
+impl Secrets<'_> {
+    /// A field of a secret, or the sentence that [`resolve`] wants about why there is none.
+    fn get(&self, app: &AppSettings, store: &str, name: &str, key: &str) -> Result<String, String> {
+        let missing = |what: &str, name: &str, known: Vec<&str>| match nearest(name, known) {
+            Some(near) => format!("there is no {what} {name:?} (did you mean {near}?)"),
+            None => format!("there is no {what} {name:?}"),
+        };
+        let component = self
+            .stores
+            .get(store)
+            .ok_or_else(|| missing("secret store", store, self.stores.keys().copied().collect()))?;
+        if !app.id.is_empty() && !component.head.applies_to(&app.id, None) {
+            return Err(format!("the app {} is not in the scopes of that store", app.id));
+        }
+        let Some(Ok(file)) = self.group.secret_files.get(store) else {
+            return Ok(NOT_KNOWN.to_owned());
+        };
+        let secret = file.all().get(name).ok_or_else(|| {
+            missing("secret", name, file.all().keys().map(String::as_str).collect())
+        })?;
+        secret
+            .get(key)
+            .cloned()
+            .ok_or_else(|| missing("key", key, secret.keys().map(String::as_str).collect()))
+    }
+}
+
+fn setting_findings(component: &Component, mut values: BTreeMap<String, String>) -> Vec<Issue> {
+    values.retain(|_, value| value != NOT_KNOWN);
+    let settings = Settings::new(component, &values);
+    let is_external = outrigger_connectors::has_connector(&component.type_name)
+        && settings.switch("embedded") != Ok(Some(true));
+    let served = if is_external { ServedBy::Connector } else { ServedBy::Embedded };
+    let mut issues =
+        metadata::keys(&component.type_name, &component.version, served).check(&settings);
+    issues.extend(settings.topic_scopes().err());
+    issues.extend(encryption::keys(component, &settings).err());
+    issues
+}
+
+fn pipeline_findings<'a>(
+    group: &Group<'a>,
+    files: &Files<'a>,
+    app: &'a AppSettings,
+    context: &MiddlewareContext,
+) -> Vec<Issue> {
+    let configuration = files.configuration_of(app);
+    let mut issues = Vec::new();
+    for (place, handlers) in pipelines::of(configuration) {
+        // Which components an app gets depends on its id.
+        if handlers.is_empty() || app.id.is_empty() {
+            continue;
+        }
+        let components = group.loaded.components(&app.id, &app.namespace);
+        for handler in handlers {
+            let built = pipelines::component_of(handler, place, &components, app, configuration)
+                .and_then(|component| {
+                    let Some(settings) = literal_settings(component) else { return Ok(()) };
+                    let spec = Spec {
+                        name: handler.name.clone(),
+                        type_name: handler.type_name.clone(),
+                        settings,
+                    };
+                    middleware::pipeline(vec![spec], context)
+                        .map(drop)
+                        .map_err(|(_, why)| pipelines::refused(handler, place, &why))
+                });
+            issues.extend(built.err().map(|failure| failure.into_issue(&handler.origin)));
+        }
+    }
+    issues
+}
+
+/// The settings of `component`, if all of them are written in its file.
+fn literal_settings(component: &Component) -> Option<BTreeMap<String, String>> {
+    let literal = component.metadata.iter().map(|entry| match &entry.value {
+        ValueSource::Literal(text) => Some((entry.name.clone(), text.clone())),
+        ValueSource::Secret { .. } | ValueSource::Env(_) => None,
+    });
+    literal.collect()
+}

@@ -1,0 +1,222 @@
+//! Reads the files of a system without starting it, and without connecting to anything.
+//!
+//! [`check`] finds all that a start would find in the files. A running node needs only the part that no single app can see, and
+//! repeats that at each reload (`running.rs`).
+
+mod components;
+mod running;
+
+pub(crate) use running::{Watched, list_as_problem};
+
+use crate::{
+    BLOCKS,
+    components::{gateway::compile_routes, secrets_file},
+    resources::{Cache, Loaded},
+    settings::app::AppSettings,
+};
+use outrigger_command::Environment;
+use outrigger_resources::{
+    Body, Configuration, Issue, Settings, Severity,
+    system::{self, App, AppGroup, ComponentSource, Extent, InForce, System},
+};
+use outrigger_secrets::FileSecrets;
+use outrigger_server::middleware::MiddlewareContext;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+};
+
+/// The id that a gateway has unless it is given another.
+const GATEWAY_ID: &str = "gateway";
+/// The code of a reference to a variable that is not set.
+pub(crate) const VARIABLE_NOT_SET: &str = "OUTR-0127";
+
+/// What is checked.
+#[derive(Clone, Debug, Default)]
+pub struct Subject {
+    /// The apps. One with an empty id stands for any app that reads its files.
+    pub apps: Vec<AppSettings>,
+    /// Whether only the resources of `apps` are known, and not which configurations they are started with.
+    pub is_folder_only: bool,
+    /// The ids of further apps, whose files are not at hand.
+    pub other_apps: Vec<String>,
+    /// Whether there can be still more.
+    pub extent: Extent,
+}
+
+/// The result of [`check`].
+#[derive(Debug, Default)]
+pub struct Checked {
+    /// How many documents were read.
+    pub documents: usize,
+    /// What is wrong, in the order of the files. With an error among them, the start is refused.
+    pub findings: Vec<Issue>,
+    /// What is allowed and restricted.
+    pub in_force: Vec<InForce>,
+}
+
+/// Checks the files of `subject`.
+pub fn check(subject: &Subject, environment: &Environment, context: &MiddlewareContext) -> Checked {
+    let files = Files::read(subject, environment, &Cache::new(true));
+    let system = files.system();
+    let mut findings = Vec::new();
+    let mut documents = BTreeSet::new();
+    for (configuration, issues) in files.configurations.values() {
+        documents.extend(&configuration.origins);
+        findings.extend(issues.iter().cloned());
+    }
+    for group in &files.groups {
+        documents.extend(group.loaded.written().map(|resource| &resource.origin));
+        findings.extend(group.loaded.issues.iter().cloned());
+    }
+    // A refused document is missing from the rest, and each use of its name would be one more finding.
+    if !files.has_errors() {
+        findings.extend(system.findings());
+        findings.extend(
+            files
+                .groups
+                .iter()
+                .flat_map(|group| components::findings(group, &files, environment, context)),
+        );
+    }
+    findings.extend(files.groups.iter().flat_map(|group| route_findings(group, context)));
+    system::sort(&mut findings);
+    Checked { documents: documents.len(), findings, in_force: system.in_force() }
+}
+
+/// The files of a [`Subject`], each read once.
+struct Files<'a> {
+    subject: &'a Subject,
+    groups: Vec<Group<'a>>,
+    /// By the paths of their files.
+    configurations: BTreeMap<&'a [PathBuf], (Configuration, Vec<Issue>)>,
+}
+
+/// Apps that read the same resource files. There is at least one.
+struct Group<'a> {
+    apps: Vec<&'a AppSettings>,
+    loaded: Arc<Loaded>,
+    /// The secret stores that are files, by name, or why they cannot be read.
+    secret_files: BTreeMap<String, Result<FileSecrets, Issue>>,
+}
+
+impl<'a> Files<'a> {
+    fn read(subject: &'a Subject, environment: &Environment, cache: &Cache) -> Self {
+        let env = |name: &str| environment.get(name).map(str::to_owned);
+        let mut configurations = BTreeMap::new();
+        let mut by_paths = BTreeMap::<_, Vec<_>>::new();
+        for app in &subject.apps {
+            by_paths.entry(&app.resources).or_default().push(app);
+            let load = || {
+                outrigger_resources::load_configuration(
+                    &app.configuration,
+                    &env,
+                    BLOCKS.api_names(),
+                )
+            };
+            configurations.entry(app.configuration.as_slice()).or_insert_with(load);
+        }
+        let groups =
+            by_paths.into_iter().map(|(paths, apps)| Group::new(apps, cache.read(paths), &env));
+        Self { subject, groups: groups.collect(), configurations }
+    }
+
+    fn has_errors(&self) -> bool {
+        let of_resources = self.groups.iter().flat_map(|group| &group.loaded.issues);
+        let of_configurations = self.configurations.values().flat_map(|(_, issues)| issues);
+        of_resources.chain(of_configurations).any(|issue| issue.severity == Severity::Error)
+    }
+
+    fn configuration_of(&self, app: &'a AppSettings) -> &Configuration {
+        &self.configurations[app.configuration.as_slice()].0
+    }
+
+    fn system(&self) -> System<'_> {
+        let mut groups = Vec::new();
+        for Group { apps, loaded, secret_files } in &self.groups {
+            let apps = apps.iter().map(|app| App {
+                id: &app.id,
+                namespace: &app.namespace,
+                is_gateway: app.gateway.is_some(),
+                configuration: self.configuration_of(app),
+            });
+            let secrets = secret_files.iter().filter_map(|(name, file)| {
+                Some((name.clone(), file.as_ref().ok()?.all().keys().cloned().collect()))
+            });
+            groups.push(AppGroup {
+                apps: if self.subject.is_folder_only { Vec::new() } else { apps.collect() },
+                resources: &loaded.resources,
+                components: if loaded.defaults {
+                    ComponentSource::Defaults
+                } else {
+                    ComponentSource::Files
+                },
+                secrets: secrets.collect(),
+            });
+        }
+        System {
+            groups,
+            other_apps: &self.subject.other_apps,
+            extent: self.subject.extent,
+            apis: BLOCKS.api_versions(),
+        }
+    }
+}
+
+impl<'a> Group<'a> {
+    fn new(
+        apps: Vec<&'a AppSettings>,
+        loaded: Arc<Loaded>,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Self {
+        let mut group = Self { apps, loaded: Arc::clone(&loaded), secret_files: BTreeMap::new() };
+        for resource in &loaded.resources {
+            if let Body::Component(store) = &resource.body
+                && store.type_name == "secretstores.local.file"
+                && let Some(app) = group.user_of(resource)
+            {
+                let (values, _) =
+                    outrigger_resources::resolve(store, &|_, _, _| Ok(String::new()), env);
+                let opened = secrets_file(app, store, &Settings::new(store, &values));
+                group.secret_files.insert(
+                    store.head.name.clone(),
+                    opened.map_err(|failure| failure.into_issue(&store.origin)),
+                );
+            }
+        }
+        group
+    }
+
+    /// The first of the apps that gets `resource`.
+    fn user_of(&self, resource: &outrigger_resources::Resource) -> Option<&'a AppSettings> {
+        self.apps
+            .iter()
+            .copied()
+            .find(|app| app.id.is_empty() || resource.applies_to(&app.id, Some(&app.namespace)))
+    }
+}
+
+/// What a gateway would say about the routes of `group`.
+fn route_findings(group: &Group<'_>, context: &MiddlewareContext) -> Vec<Issue> {
+    let mut ids = BTreeSet::from([GATEWAY_ID]);
+    if let Some(gateway) = group.apps.iter().find(|app| app.gateway.is_some()) {
+        ids = [gateway.id.as_str()].into();
+    } else {
+        // No gateway is known, so try each that the documents name.
+        let documents = group
+            .loaded
+            .resources
+            .iter()
+            .filter(|resource| matches!(resource.body, Body::Gateway(_)));
+        ids.extend(documents.flat_map(|resource| &resource.head().scopes).map(String::as_str));
+    }
+    let unused_address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let namespace = &group.apps[0].namespace;
+    ids.into_iter()
+        .flat_map(|id| {
+            compile_routes(&group.loaded, id, namespace, unused_address, context, None).1
+        })
+        .collect()
+}

@@ -1,0 +1,140 @@
+//! `outrigger check`, and the same findings in `doctor`, at the start and at a reload.
+
+use crate::harness::{Sandbox, eventually, free_port, http, stderr, stdout};
+
+const RUN_FILE: &str =
+    "version: 1\napps: [{appID: shop, appDirPath: ., command: [sleep, '600']}]\n";
+const ROUTES: &str = "\
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: {listeners: [{name: web, port: 18080}]}}
+---
+{apiVersion: outrigger.dev/v1, kind: RoutePolicy, metadata: {name: staff}, spec: {apiKey: {}}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: open}, spec: {hostnames: [shop.example], rules: [{backendRefs: [{name: shop}]}]}}
+";
+const GUARDED: &str = "\
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: private}
+spec:
+  parentRefs: [{name: edge}]
+  hostnames: [shop.example]
+  rules:
+  - matches: [{path: {value: /admin}}]
+    backendRefs: [{name: shop}]
+    filters: [{type: ExtensionRef, extensionRef: {kind: RoutePolicy, name: staff}}]
+";
+
+#[test]
+fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
+    let sandbox = Sandbox::new();
+    let run =
+        |command: &[&str]| sandbox.command(command).env("NAMESPACE", "default").output().unwrap();
+    sandbox.file("resources/routes.yaml", ROUTES);
+    sandbox.file("resources/private.yaml", GUARDED);
+    let right = run(&["check", "--strict"]);
+    assert!(
+        right.status.success() && stdout(&right).contains("to shop: needs an API key"),
+        "{right:?}"
+    );
+    for (right, wrong) in [
+        ("HTTPRoute", "HTTPRoutes"),
+        ("networking.", ""),
+        ("name: edge", "name: egde"),
+        ("name: edge", "name: edge, sectionName: wbe"),
+        ("name: private", "name: private, namespace: other"),
+        ("spec:", "scopes: [shop]\nspec:"),
+        ("shop.example", "shop.exmaple"),
+        ("  hostnames: [shop.example]\n", ""),
+        ("/admin", "/admin/:id"),
+        ("/admin", "/"),
+        ("filters:", "filters: [] #"),
+        ("    filters", "  - filters"),
+    ] {
+        sandbox.file("resources/private.yaml", &GUARDED.replace(right, wrong));
+        let checked = run(&["check"]);
+        assert!(
+            checked.status.code() == Some(10) && stdout(&checked).contains("error["),
+            "{wrong}: {checked:?}"
+        );
+        let started = run(&["gateway", "--ephemeral"]);
+        assert!(
+            started.status.code() == Some(2) && stderr(&started).contains("private.yaml:"),
+            "{wrong}: {started:?}"
+        );
+    }
+    // Another host that opens the path by name has made an exception.
+    sandbox.file("resources/private.yaml", GUARDED);
+    let internal = GUARDED
+        .replace("private", "internal")
+        .replace("shop.example", "office")
+        .replace("filters", "#");
+    sandbox.file("resources/internal.yaml", &internal);
+    assert!(run(&["check", "--strict"]).status.success());
+}
+
+#[test]
+fn check_doctor_and_the_start_show_the_same_finding() {
+    let sandbox = Sandbox::new();
+    sandbox.file("dapr.yaml", RUN_FILE);
+    let saga = "{apiVersion: outrigger.dev/v1, kind: Saga, metadata: {name: order}, spec: {steps: [{name: a, call: {app: shpo, path: /a}}]}}";
+    sandbox.file("resources/saga.yaml", saga);
+    let finding = "names the app or HTTP endpoint shpo";
+    let checked = sandbox.output(&["check", "-o", "json"]);
+    assert_eq!(checked.status.code(), Some(10));
+    for shown in [stdout(&checked), stdout(&sandbox.output(&["doctor"]))] {
+        assert!(shown.contains(finding) && shown.contains("Did you mean shop?"), "{shown}");
+    }
+    let mut running = sandbox.start(&["run", "--ephemeral", "-f", "."]);
+    running.until(finding);
+    let policy = "{apiVersion: dapr.io/v1alpha1, kind: WorkflowAccessPolicy, metadata: {name: a}, scopes: [Shop]}";
+    sandbox.file("resources/policy.yaml", policy);
+    running.until("the old ones stay in force");
+    assert!(
+        stderr(&sandbox.output(&["run", "--ephemeral", "-f", "."])).contains("names the app Shop")
+    );
+}
+
+#[test]
+fn a_missing_secret_and_an_access_list_that_is_not_in_force_are_listed() {
+    let sandbox = Sandbox::new();
+    let store = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: a}, spec: {type: state.in-memory, metadata: [{name: keyPrefix, envRef: UNSET}]}}";
+    sandbox.file("files/store.yaml", store);
+    sandbox.file("files/list.yaml", "{apiVersion: dapr.io/v1alpha1, kind: Configuration, metadata: {name: list}, spec: {accessControl: {defaultAction: deny}}}");
+    let (_running, _) = sandbox.sidecar(&["--ephemeral", "--resources-path", "files"]);
+    eventually("both problems", || {
+        let shown = stdout(&sandbox.output(&["doctor"]));
+        shown.contains("variable UNSET")
+            && shown.contains("list restricts access, and is not in force")
+    });
+}
+
+#[test]
+fn a_guard_holds_for_another_case_and_follows_the_files_of_its_contract() {
+    let sandbox = Sandbox::new();
+    let port = free_port();
+    let for_any_host = |text: &str| text.replace("[shop.example]", "[]");
+    let policy = "allow: \"request.method == 'GET'\", openapi: {file: ../api/shop.yaml}";
+    sandbox.file(
+        "resources/routes.yaml",
+        &for_any_host(ROUTES).replace("18080", &port.to_string()).replace("apiKey: {}", policy),
+    );
+    sandbox.file("resources/private.yaml", &for_any_host(GUARDED).replace("/admin", "/Admin"));
+    sandbox.file(
+        "api/shop.yaml",
+        "{openapi: 3.0.3, paths: {/Admin: {get: {parameters: [{$ref: parts/limit.yaml}]}}}}",
+    );
+    let require = |name: &str| {
+        sandbox.file(
+            "api/parts/limit.yaml",
+            &format!("{{name: {name}, in: query, required: true, schema: {{}}}}"),
+        )
+    };
+    require("first");
+    let mut running = sandbox.start(&["gateway", "--ephemeral"]);
+    running.until("Status: Running");
+    assert_eq!(http(port, "DELETE", "/Admin", "").status, 403);
+    assert_eq!(http(port, "DELETE", "/admin", "").status, 400);
+    assert!(http(port, "GET", "/Admin", "").body.contains("first"));
+    require("second");
+    eventually("the new contract", || http(port, "GET", "/Admin", "").body.contains("second"));
+}
