@@ -1,4 +1,4 @@
-//! Types the `sh` blocks of the README, the first page and the concept pages, as a new user would. Each page has a home
+//! Types the `sh` blocks of the README, the first page, the page on security and the concept pages, as a new user would. Each page has a home
 //! folder and a network of its own, because the samples use fixed ports.
 //!
 //! Every command must succeed, and so must every request of `curl`. A line that ends in `# prints TEXT` must print that
@@ -42,7 +42,9 @@ set -aev -o pipefail
 #[test]
 fn the_samples_work_as_typed() -> Result<()> {
     let root = tools::root();
-    let mut pages = vec![root.join("README.md"), root.join("docs/start.md")];
+    let mut pages = ["README.md", "docs/start.md", "docs/operate/security.md"]
+        .map(|page| root.join(page))
+        .to_vec();
     for entry in fs::read_dir(root.join("docs/concepts"))? {
         pages.push(entry?.path());
     }
