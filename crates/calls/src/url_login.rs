@@ -1,5 +1,6 @@
 //! The login in `http://user:password@host`. It is taken out of a URL when that is read, so that no later message can quote it.
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use http::HeaderValue;
 use percent_encoding::percent_decode_str;
 
@@ -34,24 +35,10 @@ fn basic(login: &str) -> Option<HeaderValue> {
     if !login.contains(':') {
         credentials.push(b':');
     }
-    let mut value = HeaderValue::try_from(format!("Basic {}", base64(&credentials))).ok()?;
+    let mut value =
+        HeaderValue::try_from(format!("Basic {}", BASE64_STANDARD.encode(&credentials))).ok()?;
     value.set_sensitive(true);
     Some(value)
-}
-
-/// Standard Base64 with padding (RFC 4648): three bytes become four digits of six bits.
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for chunk in bytes.chunks(3) {
-        let byte = |at: usize| usize::from(chunk.get(at).copied().unwrap_or(0));
-        let bits = (byte(0) << 16) | (byte(1) << 8) | byte(2);
-        for (place, shift) in [18, 12, 6, 0].into_iter().enumerate() {
-            let digit = char::from(DIGITS[(bits >> shift) % DIGITS.len()]);
-            text.push(if place <= chunk.len() { digit } else { '=' });
-        }
-    }
-    text
 }
 
 #[cfg(test)]

@@ -99,7 +99,11 @@ impl Files {
             },
         };
         options.alias_limits.max_total_replayed_events = VALUES_MAX;
-        Ok(serde_saphyr::from_str_with_options(text, options)?)
+        match serde_saphyr::from_str_with_options(text, options)? {
+            // As a schema it would accept everything. It is what a failed template leaves, or a file that is being written.
+            Value::Null => Err("it is empty")?,
+            tree => Ok(tree),
+        }
     }
 }
 

@@ -39,24 +39,9 @@ fn meant<'a>(key: &str, keywords: &'a str) -> Option<&'a str> {
     if is_extension || HARMLESS.contains(&key) || keywords.split(' ').any(|it| it == key) {
         return None;
     }
-    let letters = key.replace(['_', '-'], "");
-    keywords.split(' ').find(|it| is_within_one_edit(letters.as_bytes(), it.as_bytes()))
-}
-
-/// Whether the words differ, apart from case, at most by a letter that is wrong, missing, added, or swapped with the next.
-fn is_within_one_edit(one: &[u8], other: &[u8]) -> bool {
-    let same = one.iter().zip(other).take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count();
-    let one = &one[same..];
-    let other = &other[same..];
-    let same = one
-        .iter()
-        .rev()
-        .zip(other.iter().rev())
-        .take_while(|(a, b)| a.eq_ignore_ascii_case(b))
-        .count();
-    match (&one[..one.len() - same], &other[..other.len() - same]) {
-        ([] | [_], [] | [_]) => true,
-        ([first, second], swapped) => swapped.eq_ignore_ascii_case(&[*second, *first]),
-        _ => false,
-    }
+    let letters = key.replace(['_', '-'], "").to_ascii_lowercase();
+    keywords.split(' ').find(|it| {
+        it.len().abs_diff(letters.len()) <= 1
+            && strsim::osa_distance(&letters, &it.to_ascii_lowercase()) <= 1
+    })
 }

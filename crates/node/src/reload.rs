@@ -8,15 +8,14 @@
 //! by the time it has read them.
 
 use super::{
-    Node, Notice, Sidecar, components, resolution::Resolution, resources::Loaded, sidecar,
+    Node, Notice, Sidecar, check::refuse_errors, components, resolution::Resolution,
+    resources::Loaded, sidecar,
 };
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_gateway::Gateway;
 use outrigger_kernel::World;
-use outrigger_resources::{
-    Body, Configuration, FilesVersion, Resource, gateway::Spec, type_catalog,
-};
+use outrigger_resources::{Body, Configuration, FilesVersion, Issue, Resource, type_catalog};
 use outrigger_server::{
     Components,
     problems::{self, ListedProblem, Reported, Severity},
@@ -31,6 +30,9 @@ use tokio::sync::Notify;
 
 /// For how long the files must be at rest before they are read.
 const DEBOUNCE: Duration = Duration::from_millis(100);
+
+/// After this long they are read even so: a file that keeps changing must not hold up the others.
+const RESTLESS_FOR: Duration = Duration::from_secs(2);
 
 /// For how long a file that has been emptied keeps its resources. `command > file` empties it long before it writes.
 const EMPTIED_FOR: Duration = Duration::from_secs(10);
@@ -102,51 +104,74 @@ async fn read_at_rest(
     world: &dyn World,
 ) -> Option<(Arc<Node>, FilesVersion)> {
     let paths: Vec<PathBuf> = paths(known).into_iter().collect();
-    'changed: loop {
+    let began = world.mono();
+    let mut unfinished_since = None;
+    loop {
+        let before = FilesVersion::of(&paths);
+        world.sleep(DEBOUNCE).await;
         let version = FilesVersion::of(&paths);
-        let since = world.mono();
-        node.upgrade()?.resources.clear();
-        loop {
-            world.sleep(DEBOUNCE).await;
-            if !version.is_current() {
-                continue 'changed;
-            }
-            let node = node.upgrade()?;
-            let waited = world.mono().since(since);
-            let is_unfinished = waited < EMPTIED_FOR && has_emptied_file(known)
-                || waited < GUARD_MISSING_FOR
-                    && known.iter().any(|known| loses_guard(&node, known));
-            if !is_unfinished {
-                return Some((node, version));
-            }
+        if version != before && world.mono().since(began) < RESTLESS_FOR {
+            continue;
+        }
+        let node = node.upgrade()?;
+        node.resources.clear();
+        let loses_guard = |known: &Applied| {
+            let loaded = node.resources.read(&known.sidecar.settings().resources);
+            // Files with errors change nothing.
+            loaded.check().is_ok() && !lost_guards(&known.loaded, &loaded).is_empty()
+        };
+        let patience = if has_emptied_file(known) {
+            EMPTIED_FOR
+        } else if known.iter().any(loses_guard) {
+            GUARD_MISSING_FOR
+        } else {
+            Duration::ZERO
+        };
+        if world.mono().since(*unfinished_since.get_or_insert(world.mono())) >= patience {
+            return Some((node, version));
         }
     }
 }
 
-/// Whether the files lack a guard that is in force. Files with errors change nothing, so they lose none.
-fn loses_guard(node: &Node, known: &Applied) -> bool {
-    let loaded = node.resources.read(&known.sidecar.settings().resources);
-    loaded.check().is_ok() && !guards(&known.loaded).is_subset(&guards(&loaded))
-}
-
-/// The documents and the guarded paths without which something is open, rather than missing.
-fn guards(loaded: &Loaded) -> BTreeSet<(&str, &str)> {
-    let mut guards = BTreeSet::new();
-    for resource in &loaded.resources {
+/// The documents of `old` with a guard that `new` lacks. Without a guard something is open, rather than missing.
+fn lost_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Resource> {
+    /// The name of an access policy, or that of a route with each of its guarded paths.
+    fn guards(resource: &Resource) -> Vec<(&str, &str)> {
         let name = resource.head().name.as_str();
         match &resource.body {
-            Body::WorkflowAccessPolicy(_) => guards.extend([(name, "")]),
-            Body::Gateway(document) => {
-                let Ok(Spec::Route(route)) = &document.spec else { continue };
-                let guarded = route.rules.iter().filter(|rule| rule.filters.policy.is_some());
-                guards.extend(
-                    guarded.flat_map(|rule| &rule.matches).map(|one| (name, one.path.as_str())),
-                );
-            }
-            _ => {}
+            Body::WorkflowAccessPolicy(_) => vec![(name, "")],
+            Body::Gateway(route) => route
+                .guarded_rules()
+                .flat_map(|rule| &rule.matches)
+                .map(|one| (name, &*one.path))
+                .collect(),
+            _ => Vec::new(),
         }
     }
-    guards
+    let kept: BTreeSet<_> = new.resources.iter().flat_map(guards).collect();
+    old.resources
+        .iter()
+        .filter(|resource| guards(resource).iter().any(|guard| !kept.contains(guard)))
+        .collect()
+}
+
+/// Refuses files that are valid, and look like a deployment that has failed or is not finished.
+fn refuse_losses(known: & Applied, loaded: &Loaded) -> Result<(), Failure> {
+    // A file is often away for a moment during a deployment. Writes must not go to another store meanwhile.
+    if let Some(name) = loaded.component_names(true).find(|name| known.declared.contains(*name)) {
+        let what = format!("the component {name} would be replaced by the default one");
+        let help = "put its file back, or restart the runtime to use the default components";
+        return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
+    }
+    let is_emptied = |guard: &&Resource| {
+        std::fs::read(&guard.origin.file).is_ok_and(|bytes| bytes.trim_ascii().is_empty())
+    };
+    if let Some(guard) = lost_guards(&known.loaded, loaded).into_iter().find(is_emptied) {
+        let what = format!("the file is empty, and had the protection {}", guard.head().name);
+        let failure = Failure::new("OUTR-0158", Exit::Usage, what).at(guard.origin.file.display());
+        return Err(failure.help("write it again, or delete it to remove the protection"));
+    }
+    Ok(())
 }
 
 fn has_emptied_file(known: &[Applied]) -> bool {
@@ -241,13 +266,11 @@ fn watch(folders: &BTreeSet<PathBuf>, trigger: &Arc<Notify>) -> Option<Recommend
 }
 
 async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion) {
-    let names = node.check_names_again();
-    node.list_findings();
+    let wrong_names = node.check_names_again();
     // Merge the identical notices of apps that share a folder.
     let mut notices: BTreeMap<Notice, Vec<String>> = BTreeMap::new();
     for known in known {
-        let refreshed = if names.is_ok() { refresh(node, known, version).await } else { Ok(None) };
-        let notice = match names.as_ref().and(refreshed.as_ref()) {
+        let notice = match refresh(node, known, version, &wrong_names).await {
             Ok(None) => continue,
             // The error may come from a mix of two versions. The next round tells.
             Err(_) if !version.is_current() => continue,
@@ -293,18 +316,22 @@ async fn refresh(
     node: &Node,
     known: &mut Applied,
     version: &FilesVersion,
+    wrong_names: &[Issue],
 ) -> Result<Option<String>, Failure> {
     let settings = known.sidecar.settings();
     let loaded = node.resources.read(&settings.resources);
     loaded.check()?;
     known.declared.extend(known.loaded.component_names(false).map(str::to_owned));
-    // A file is often away for a moment during a deployment. Writes must not go to another store meanwhile.
-    if let Some(name) = loaded.component_names(true).find(|name| known.declared.contains(*name)) {
-        let what = format!("the component {name} would be replaced by the default one");
-        let help = "put its file back, or restart the runtime to use the default components";
-        return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
-    }
+    refuse_losses(known, &loaded)?;
     let (configuration, issues) = sidecar::configuration(node, settings)?;
+    let is_own = |issue: &&Issue| {
+        settings
+            .resources
+            .iter()
+            .chain(&settings.configuration)
+            .any(|path| issue.origin.file.starts_with(path))
+    };
+    refuse_errors(&wrong_names.iter().filter(is_own).cloned().collect::<Vec<_>>())?;
     let mut changes = difference(&known.loaded.resources, &loaded.resources);
     if configuration != known.configuration {
         let later = after_restart(&known.configuration, &configuration);

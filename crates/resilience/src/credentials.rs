@@ -3,15 +3,20 @@
 use http::{HeaderMap, HeaderName};
 
 /// Parts of the names under which clients send a login: `Authorization`, `X-Api-Key`, `X-User-Id` and the like.
-const LOGIN_WORDS: [&str; 15] = [
+const LOGIN_WORDS: [&str; 20] = [
     "account",
     "auth",
     "cert",
+    "client-id",
     "cookie",
     "credential",
+    "customer",
+    "email",
+    "identity",
     "jwt",
     "key",
     "login",
+    "oidc",
     "password",
     "principal",
     "secret",

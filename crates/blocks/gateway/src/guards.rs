@@ -3,17 +3,15 @@
 //! There are many ways to lose a guard: a wrong parent, host name or namespace, or an open rule of higher precedence. Instead of
 //! looking for each, this asks the compiled table which rule a request for the guarded path really gets.
 
-use crate::{
-    Table,
-    matching::{Asked, Entry, canonical, pattern},
-    table::Site,
-};
-use http::{HeaderMap, Method};
+mod probe;
+
+use crate::{Table, matching::Entry, table::Site};
 use outrigger_resources::{
     Issue, Origin, Severity,
     gateway::{GatewayResource, Match, PathMatch, Route, Rule, Spec},
     spellings::is_slip,
 };
+use probe::{Probe, sample_path};
 use std::collections::{BTreeMap, BTreeSet};
 
 const BAD_ROUTE: &str = "OUTR-0156";
@@ -25,6 +23,18 @@ struct Written<'a> {
     document: &'a GatewayResource,
     route: &'a Route,
     rule: &'a Rule,
+}
+
+/// Where a guard is in force, as seen from a request that has missed it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Whereabouts {
+    /// At the same listener and host.
+    Here,
+    /// Nowhere, or at a host that looks like a slip.
+    Astray,
+    /// At another listener or host, such as the public one beside an internal one.
+    OtherFront,
+    OtherGateway,
 }
 
 /// The table and its documents, indexed.
@@ -41,8 +51,10 @@ struct Audit<'a> {
     sites_of_rule: BTreeMap<&'a Origin, BTreeSet<usize>>,
     /// The sites and host patterns through which each backend is reached.
     ways_to_backend: BTreeMap<&'a str, BTreeSet<(usize, &'a str)>>,
-    /// The path prefixes of the open rules, by [`placement`].
-    open_prefixes: BTreeSet<(String, &'a str)>,
+    /// The backends and path prefixes of the open rules, by [`placement`].
+    open_prefixes: BTreeMap<String, BTreeSet<(&'a str, &'a str)>>,
+    /// For each backend, the prefixes that open rules replace on the way to it, and their replacements.
+    rewrites: BTreeMap<&'a str, BTreeSet<(&'a str, &'a str)>>,
 }
 
 impl Table {
@@ -104,7 +116,8 @@ impl<'a> Audit<'a> {
             sites: table.ports.values().flat_map(BTreeMap::values).map(|site| &**site).collect(),
             sites_of_rule: BTreeMap::new(),
             ways_to_backend: BTreeMap::new(),
-            open_prefixes: BTreeSet::new(),
+            open_prefixes: BTreeMap::new(),
+            rewrites: BTreeMap::new(),
         };
         for (index, site) in audit.sites.iter().enumerate() {
             for (host, paths) in &site.hosts.0 {
@@ -118,14 +131,25 @@ impl<'a> Audit<'a> {
         }
         for written in rules_of(&all) {
             if audit.guard_of(written.rule).is_none() {
-                let prefixes =
-                    written.rule.matches.iter().filter(|one| one.kind == PathMatch::Prefix);
-                audit.open_prefixes.extend(
-                    prefixes.map(|one| (placement(written), one.path.trim_end_matches('/'))),
-                );
+                audit.add_open_rule(written);
             }
         }
         audit
+    }
+
+    fn add_open_rule(&mut self, written: Written<'a>) {
+        let rule = written.rule;
+        let replacement = rule.filters.path.as_ref().filter(|path| path.replaces_prefix);
+        for one in rule.matches.iter().filter(|one| one.kind == PathMatch::Prefix) {
+            let prefix = one.path.trim_end_matches('/');
+            for backend in backends(rule) {
+                self.open_prefixes.entry(placement(written)).or_default().insert((backend, prefix));
+                self.rewrites
+                    .entry(backend)
+                    .or_default()
+                    .extend(replacement.map(|to| (prefix, to.text.trim_end_matches('/'))));
+            }
+        }
     }
 
     /// The name of the policy of `rule`, if that keeps somebody out.
@@ -133,14 +157,31 @@ impl<'a> Audit<'a> {
         rule.filters.policy.as_deref().filter(|name| self.restricting.contains(name))
     }
 
-    /// `filters: []` is what a template leaves of a policy that it has not filled in.
-    fn lost_filter(&self, Written { rule, .. }: Written<'_>) -> Option<Issue> {
-        (rule.filters.is_empty_list && !self.restricting.is_empty()).then(|| Issue {
+    /// `filters: []` is what a template leaves of a policy that it has not filled in. It is also how some write an open rule, so
+    /// it counts only beside an unused policy, or on a path that an open rule covers anyway.
+    fn lost_filter(&self, written: Written<'_>) -> Option<Issue> {
+        let rule = written.rule;
+        if !rule.filters.is_empty_list || self.restricting.is_empty() {
+            return None;
+        }
+        let used: BTreeSet<_> =
+            self.rules.values().filter_map(|other| self.guard_of(other.rule)).collect();
+        let is_covered = rule.matches.iter().any(|one| self.is_below_open_rule(written, one));
+        (used.len() < self.restricting.len() || is_covered).then(|| Issue {
             severity: Severity::Error,
             code: BAD_ROUTE,
             origin: rule.origin.clone(),
             message: "the filters of this rule are empty, so no policy guards it".to_owned(),
             remedy: "Name its RoutePolicy in an ExtensionRef filter, or remove filters if the rule is meant to be open.".to_owned(),
+        })
+    }
+
+    /// Whether an open rule with the same placement and backend has a shorter prefix of this path.
+    fn is_below_open_rule(&self, written: Written<'_>, one: &Match) -> bool {
+        let Some(open) = self.open_prefixes.get(&placement(written)) else { return false };
+        let path = one.path.trim_start_matches('^').trim_end_matches('/');
+        path.match_indices('/').any(|(end, _)| {
+            backends(written.rule).any(|backend| open.contains(&(backend, &path[..end])))
         })
     }
 
@@ -177,19 +218,21 @@ impl<'a> Audit<'a> {
             .filter(|one| one.headers.is_empty() && one.query.is_empty());
         let mut found = Vec::new();
         for one in matches {
-            for (site, host) in backends(guarded.rule)
-                .filter_map(|backend| self.ways_to_backend.get(backend))
-                .flatten()
-            {
-                let Some(winner) = winner(self.sites[*site], host, guarded, one) else { continue };
-                found.extend(
-                    self.severity(guarded, one, winner, *site)
-                        .map(|severity| (severity, one, winner)),
-                );
+            for backend in backends(guarded.rule) {
+                for request in self.requests(guarded, one, backend) {
+                    for (site, host) in self.ways_to_backend.get(backend).into_iter().flatten() {
+                        let Some(winner) = request.winner(self.sites[*site], host) else {
+                            continue;
+                        };
+                        found.extend(
+                            self.severity(&request, winner, *site)
+                                .map(|severity| (severity, request.shown(), winner)),
+                        );
+                    }
+                }
             }
         }
-        let (severity, Match { path, .. }, winner) =
-            found.into_iter().max_by_key(|(severity, ..)| *severity)?;
+        let (severity, path, winner) = found.into_iter().max_by_key(|(severity, ..)| *severity)?;
         let other = &winner.rule;
         Some(Issue {
             severity,
@@ -201,57 +244,75 @@ impl<'a> Audit<'a> {
             ),
             remedy: format!(
                 "Give both routes the same namespace, scopes, parentRefs and hostnames, and the guarded one the narrower match. \
-                 If {path} is meant to be open on another host or listener, match it there by name."
+                 Or give {path} a rule of its own in that route: with the policy, or without if it is meant to be open there."
             ),
         })
     }
 
-    /// How grave it is that `winner` gets a request that fits `one` of the matches of `guarded`; `None` if that is in order.
-    fn severity(
-        &self,
-        guarded: Written<'_>,
-        one: &Match,
-        winner: &Entry,
-        site: usize,
-    ) -> Option<Severity> {
+    /// The requests that would reach `backend` with a path that `one` guards: directly, and through each rewrite of an open rule.
+    fn requests<'r>(
+        &'r self,
+        guarded: Written<'r>,
+        one: &'r Match,
+        backend: &str,
+    ) -> Vec<Probe<'r>> {
+        let is_served = self.sites_of_rule.contains_key(&guarded.rule.origin);
+        let Some(path) = sample_path(one, is_served) else { return Vec::new() };
+        let mut requests = Vec::new();
+        // An open rule that rewrites into the guarded path itself is an exception that somebody has made.
+        for (from, to) in self.rewrites.get(backend).into_iter().flatten() {
+            let is_above = one
+                .path
+                .trim_end_matches('/')
+                .strip_prefix(to)
+                .is_some_and(|rest| rest.starts_with('/'));
+            if is_above && guarded.rule.filters.path.is_none() {
+                requests.push(Probe {
+                    guarded,
+                    one,
+                    path: path.replacen(to, from, 1),
+                    rewritten: Some((from, to)),
+                });
+            }
+        }
+        requests.push(Probe { guarded, one, path, rewritten: None });
+        requests
+    }
+
+    /// How grave it is that `winner` gets `request` at a site; `None` if that is in order.
+    fn severity(&self, request: &Probe<'_>, winner: &Entry, site: usize) -> Option<Severity> {
         let other = *self.rules.get(&winner.rule.spec.origin)?;
-        let reaches_the_same = backends(other.rule)
-            .any(|name| backends(guarded.rule).any(|own| own == name))
-            && other.rule.filters.path == guarded.rule.filters.path;
-        if !reaches_the_same || other.rule.filters.policy == guarded.rule.filters.policy {
+        let whereabouts = self.whereabouts(request, other.route, site);
+        if !request.gets_past_guard(winner, whereabouts == Whereabouts::Here) {
             return None;
         }
-        let sites = self.sites_of_rule.get(&guarded.rule.origin);
-        let shares_site = sites.is_some_and(|sites| sites.contains(&site));
-        let shares_hosts = shares_site && guarded.route.hostnames == other.route.hostnames;
-        // A narrower open rule is an exception that somebody has made, and so is an equal one on another host.
-        let path = one.path.trim_end_matches('/');
-        let is_wider = winner.spec.kind == PathMatch::Regex || winner.spec.path.len() < path.len();
-        let is_equal = winner.spec.kind == one.kind && winner.spec.method == one.method;
-        let is_exception = !(is_wider || is_equal && shares_hosts);
-        if is_exception {
-            return None;
+        match whereabouts {
+            Whereabouts::OtherGateway => None,
+            Whereabouts::Here | Whereabouts::Astray if self.guard_of(other.rule).is_none() => {
+                Some(Severity::Error)
+            }
+            Whereabouts::Here | Whereabouts::Astray | Whereabouts::OtherFront => {
+                Some(Severity::Warning)
+            }
         }
-        // A guard that has an open rule beside it is where it belongs: the other host or gateway is a second front.
-        let own_placement = placement(guarded);
-        let is_beside_open_rule = path
-            .match_indices('/')
-            .any(|(end, _)| self.open_prefixes.contains(&(own_placement.clone(), &path[..end])));
-        let is_lost = if sites.is_some() {
-            shares_hosts
-                || shares_site
-                    && !is_beside_open_rule
-                    && mean_same_hosts(guarded.route, other.route)
-        } else if is_beside_open_rule || self.is_for_other_gateway(guarded) {
-            return None;
-        } else {
-            true
-        };
-        Some(if is_lost && self.guard_of(other.rule).is_none() {
-            Severity::Error
-        } else {
-            Severity::Warning
-        })
+    }
+
+    fn whereabouts(
+        &self,
+        &Probe { guarded, one, .. }: &Probe<'_>,
+        winner: &Route,
+        site: usize,
+    ) -> Whereabouts {
+        // A guard with an open rule above it is where it belongs.
+        let is_at_home = self.is_below_open_rule(guarded, one);
+        match self.sites_of_rule.get(&guarded.rule.origin) {
+            None if is_at_home || self.is_for_other_gateway(guarded) => Whereabouts::OtherGateway,
+            None => Whereabouts::Astray,
+            Some(sites) if !sites.contains(&site) => Whereabouts::OtherFront,
+            Some(_) if guarded.route.hostnames == winner.hostnames => Whereabouts::Here,
+            Some(_) if !is_at_home && mean_same_hosts(guarded.route, winner) => Whereabouts::Astray,
+            Some(_) => Whereabouts::OtherFront,
+        }
     }
 
     /// Whether a rule that this gateway skips is plainly another's: by its parent, or since its policy is scoped away with it.
@@ -267,36 +328,14 @@ impl<'a> Audit<'a> {
 
 /// Whether two routes were meant for the same hosts: one has forgotten its host names, or mistyped one.
 fn mean_same_hosts(one: &Route, other: &Route) -> bool {
-    let is_alike = |name: &String| other.hostnames.iter().any(|other| is_slip(name, other));
+    fn without_ending(name: &str) -> &str {
+        name.rsplit_once('.').map_or(name, |(start, _)| start)
+    }
+    let is_alike = |name: &String| {
+        other
+            .hostnames
+            .iter()
+            .any(|other| is_slip(name, other) || without_ending(name) == without_ending(other))
+    };
     one.hostnames.is_empty() || other.hostnames.is_empty() || one.hostnames.iter().any(is_alike)
-}
-
-/// The entry that gets a request for a host of the pattern `host`, made up to fit `one` of the matches of `guarded`.
-fn winner<'a>(site: &'a Site, host: &str, guarded: Written<'_>, one: &Match) -> Option<&'a Entry> {
-    let path = match one.kind {
-        PathMatch::Exact => one.path.clone(),
-        PathMatch::Prefix => format!("{}/any-path", one.path.trim_end_matches('/')),
-        PathMatch::Regex => {
-            // Only the usual form, a path and `.*`, tells of a path that it matches.
-            let start = one.path.trim_matches(['^', '$']).strip_suffix(".*")?;
-            (regex::escape(start) == start).then(|| format!("{start}any-path"))?
-        }
-    };
-    let path = canonical(&path).ok()?;
-    let of_listener = pattern(&site.listener.hostname);
-    let host = if of_listener.len() > host.len() { of_listener } else { host };
-    let host = if host.is_empty() || host.starts_with('.') {
-        format!("any-host{host}")
-    } else {
-        host.to_owned()
-    };
-    let asked = Asked {
-        method: &one.method.and_then(|method| method.parse().ok()).unwrap_or(Method::POST),
-        host: &host,
-        path: path.as_str(),
-        query: "",
-        headers: &HeaderMap::new(),
-        is_grpc: guarded.route.is_grpc,
-    };
-    site.hosts.find(&asked, &mut Vec::new()).map(|entry| &**entry)
 }

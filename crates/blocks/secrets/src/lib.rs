@@ -86,12 +86,6 @@ impl FileSecrets {
             .map_err(|error| format!("the secrets file {shown} {error}"))
     }
 
-    /// The secrets, by name.
-    #[must_use]
-    pub fn all(&self) -> &BTreeMap<String, Secret> {
-        &self.secrets
-    }
-
     /// Reads the content of a secrets file.
     ///
     /// # Errors

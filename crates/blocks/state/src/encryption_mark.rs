@@ -18,7 +18,10 @@ use outrigger_keyspace::StoreFault;
 use outrigger_server::Component;
 use std::{
     fmt,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -30,6 +33,12 @@ const VALUE: &str = "true";
 const SAMPLE_ENTRIES: usize = 16;
 /// How long the other shards are waited for after one has responded.
 const OTHER_SHARDS_WAIT: Duration = Duration::from_millis(500);
+/// For how long a runtime goes by what it has seen. Another one may set or remove the mark meanwhile.
+const VALID_FOR: Duration = Duration::from_secs(10);
+/// The most that looking again may add to a write.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The value of `valid_until` while the store has never responded.
+const NEVER_SEEN: u64 = 0;
 
 /// The mark of one component and key prefix, and what this runtime knows of it.
 pub struct EncryptionMark {
@@ -38,8 +47,9 @@ pub struct EncryptionMark {
     encryption: Encryption,
     prefix: String,
     key: String,
-    /// Empty until the store has responded. From then on a write costs no extra request.
-    writes: OnceLock<Writes>,
+    is_refused: AtomicBool,
+    /// The monotonic time until which a write costs no extra request.
+    valid_until: AtomicU64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +69,15 @@ impl EncryptionMark {
         name: &str,
     ) -> Self {
         let key = format!("{prefix}{INFIX}{name}");
-        Self { world, store, encryption, prefix, key, writes: OnceLock::new() }
+        Self {
+            world,
+            store,
+            encryption,
+            prefix,
+            key,
+            is_refused: AtomicBool::new(false),
+            valid_until: AtomicU64::new(NEVER_SEEN),
+        }
     }
 
     /// Whether the physical `key` is a mark, of any app and component.
@@ -75,25 +93,51 @@ impl EncryptionMark {
     /// Only without keys: if the store is encrypted, or cannot tell whether it is.
     pub fn before_write(&self, deadline: Deadline) -> BoxFuture<'_, Result<(), ApplyError>> {
         Box::pin(async move {
-            if self.writes.get().is_none() {
-                let writes = match (&self.encryption.primary, &self.encryption.secondary) {
-                    (Some(_), _) => self.set(deadline).await,
-                    // This is how encryption is switched on and off, while other runtimes may have a primary key.
-                    (None, Some(_)) => Some(Writes::Allowed),
-                    (None, None) => Some(self.look(deadline).await?),
-                };
-                if let Some(writes) = writes {
-                    self.writes.get_or_init(|| writes);
-                }
+            if !self.has_been_seen() {
+                self.visit(deadline).await?;
+            } else if !self.is_valid() {
+                // Only this write waits. If the store does not respond, what was seen last stays in force.
+                self.extend_validity();
+                drop(
+                    self.visit(deadline.earliest(Deadline::after(&*self.world, RENEWAL_TIMEOUT)))
+                        .await,
+                );
             }
             self.check_known()
         })
     }
 
+    /// Sets the mark or looks for it, and remembers the result.
+    async fn visit(&self, deadline: Deadline) -> Result<(), ApplyError> {
+        let writes = match (&self.encryption.primary, &self.encryption.secondary) {
+            (Some(_), _) => self.set(deadline).await,
+            // This is how encryption is switched on and off, while other runtimes may have a primary key.
+            (None, Some(_)) => Some(Writes::Allowed),
+            (None, None) => Some(self.look(deadline).await?),
+        };
+        if let Some(writes) = writes {
+            self.is_refused.store(writes == Writes::Refused, Ordering::Release);
+            self.extend_validity();
+        }
+        Ok(())
+    }
+
+    fn has_been_seen(&self) -> bool {
+        self.valid_until.load(Ordering::Acquire) != NEVER_SEEN
+    }
+
+    fn is_valid(&self) -> bool {
+        self.world.mono().0 < self.valid_until.load(Ordering::Acquire)
+    }
+
+    fn extend_validity(&self) {
+        self.valid_until.store(self.world.mono().plus(VALID_FOR).0, Ordering::Release);
+    }
+
     /// Whether the store has been found encrypted, and the component has no keys.
     #[must_use]
     pub fn refuses_writes(&self) -> bool {
-        self.writes.get() == Some(&Writes::Refused)
+        self.is_refused.load(Ordering::Acquire)
     }
 
     /// Removes the mark, once all values are decrypted.
@@ -111,7 +155,7 @@ impl EncryptionMark {
 
     /// Whether [`Self::before_write`] has nothing left to do.
     pub(crate) fn allows_writes(&self) -> bool {
-        self.writes.get() == Some(&Writes::Allowed)
+        self.is_valid() && !self.refuses_writes()
     }
 
     /// Fails if writes are known to be refused. It does not ask the store.
@@ -152,7 +196,9 @@ impl EncryptionMark {
         match self.in_all_places(put, deadline).await {
             Ok(_) => Some(Writes::Allowed),
             Err(error) if rejects_the_key(&error) => {
-                tracing::warn!(key = self.key, %error, "the state store cannot record that it is encrypted");
+                if !self.has_been_seen() {
+                    tracing::warn!(key = self.key, %error, "the state store cannot record that it is encrypted");
+                }
                 Some(Writes::Allowed)
             }
             Err(_) => None,
@@ -166,8 +212,9 @@ impl EncryptionMark {
                 found => found.map(|item| item.is_some()),
             }
         };
+        let was_plain = self.has_been_seen() && !self.refuses_writes();
         let is_encrypted = self.in_all_places(has_mark, deadline).await?.contains(&true)
-            || self.has_encrypted_values(deadline).await?;
+            || !was_plain && self.has_encrypted_values(deadline).await?;
         Ok(if is_encrypted { Writes::Refused } else { Writes::Allowed })
     }
 

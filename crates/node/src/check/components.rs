@@ -2,14 +2,14 @@
 
 use super::{Files, Group, VARIABLE_NOT_SET};
 use crate::{
-    components::{encryption, pipelines},
+    components::{ENV_SECRETS, encryption, pipelines},
     settings::app::AppSettings,
 };
 use outrigger_command::Environment;
 use outrigger_connectors::metadata::{self, ServedBy};
 use outrigger_resources::{
     Body, Component, Issue, Settings, Severity, ValueSource, resolve, resolve_headers, resolve_tls,
-    spellings::nearest, type_catalog::Block,
+    spellings::nearest, system::is_unresolved, type_catalog::Block,
 };
 use outrigger_server::middleware::{self, MiddlewareContext, Spec};
 use std::collections::BTreeMap;
@@ -42,10 +42,11 @@ pub(super) fn findings<'a>(
         match &resource.body {
             Body::Component(component) => {
                 let (values, mut found) = resolve(component, &secret, &env);
+                secrets.blame_environment(component.secret_store.as_deref(), &mut found);
                 found.extend(setting_findings(component, values));
                 found.extend(
                     group
-                        .secret_files
+                        .local_secrets
                         .get(&component.head.name)
                         .and_then(|file| file.as_ref().err())
                         .cloned(),
@@ -59,8 +60,10 @@ pub(super) fn findings<'a>(
                 }
             }
             Body::HttpEndpoint(endpoint) => {
-                issues.extend(resolve_headers(endpoint, &secret, &env).1);
-                issues.extend(resolve_tls(endpoint, &secret, &env).1);
+                let mut found = resolve_headers(endpoint, &secret, &env).1;
+                found.extend(resolve_tls(endpoint, &secret, &env).1);
+                secrets.blame_environment(endpoint.secret_store.as_deref(), &mut found);
+                issues.extend(found);
             }
             _ => {}
         }
@@ -78,6 +81,19 @@ struct Secrets<'a> {
 }
 
 impl Secrets<'_> {
+    /// If `store` is the environment, the secrets that it lacks are variables that are not set.
+    fn blame_environment(&self, store: Option<&str>, issues: &mut [Issue]) {
+        if store
+            .and_then(|name| self.stores.get(name))
+            .is_some_and(|store| store.type_name == ENV_SECRETS)
+        {
+            issues
+                .iter_mut()
+                .filter(|issue| is_unresolved(issue))
+                .for_each(|issue| issue.code = VARIABLE_NOT_SET);
+        }
+    }
+
     /// A field of a secret, or the sentence that [`resolve`] wants about why there is none.
     fn get(&self, app: &AppSettings, store: &str, name: &str, key: &str) -> Result<String, String> {
         let missing = |what: &str, name: &str, known: Vec<&str>| match nearest(name, known) {
@@ -91,12 +107,12 @@ impl Secrets<'_> {
         if !app.id.is_empty() && !component.head.applies_to(&app.id, None) {
             return Err(format!("the app {} is not in the scopes of that store", app.id));
         }
-        let Some(Ok(file)) = self.group.secret_files.get(store) else {
+        let Some(Ok(file)) = self.group.local_secrets.get(store) else {
             return Ok(NOT_KNOWN.to_owned());
         };
-        let secret = file.all().get(name).ok_or_else(|| {
-            missing("secret", name, file.all().keys().map(String::as_str).collect())
-        })?;
+        let secret = file
+            .get(name)
+            .ok_or_else(|| missing("secret", name, file.keys().map(String::as_str).collect()))?;
         secret
             .get(key)
             .cloned()
@@ -105,13 +121,14 @@ impl Secrets<'_> {
 }
 
 fn setting_findings(component: &Component, mut values: BTreeMap<String, String>) -> Vec<Issue> {
-    values.retain(|_, value| value != NOT_KNOWN);
     let settings = Settings::new(component, &values);
     let is_external = outrigger_connectors::has_connector(&component.type_name)
         && settings.switch("embedded") != Ok(Some(true));
     let served = if is_external { ServedBy::Connector } else { ServedBy::Embedded };
     let mut issues =
         metadata::keys(&component.type_name, &component.version, served).check(&settings);
+    values.retain(|_, value| value != NOT_KNOWN);
+    let settings = Settings::new(component, &values);
     issues.extend(settings.topic_scopes().err());
     issues.extend(encryption::keys(component, &settings).err());
     issues

@@ -6,25 +6,27 @@
 mod components;
 mod running;
 
-pub(crate) use running::{Watched, list_as_problem};
+pub(crate) use running::{Watched, list_as_problem, refuse_errors};
 
 use crate::{
     BLOCKS,
-    components::{gateway::compile_routes, secrets_file},
+    components::{gateway::compile_routes, local_secrets},
     resources::{Cache, Loaded},
     settings::app::AppSettings,
 };
+use futures_util::FutureExt;
 use outrigger_command::Environment;
 use outrigger_resources::{
-    Body, Configuration, Issue, Settings, Severity,
+    Body, Configuration, Issue, Resource, Settings, Severity,
     system::{self, App, AppGroup, ComponentSource, Extent, InForce, System},
 };
-use outrigger_secrets::FileSecrets;
+use outrigger_secrets::{Metadata, Secret};
 use outrigger_server::middleware::MiddlewareContext;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs::DirEntry,
     net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -83,7 +85,25 @@ pub fn check(subject: &Subject, environment: &Environment, context: &MiddlewareC
     }
     findings.extend(files.groups.iter().flat_map(|group| route_findings(group, context)));
     system::sort(&mut findings);
-    Checked { documents: documents.len(), findings, in_force: system.in_force() }
+    let mut in_force: Vec<_> = subject
+        .apps
+        .iter()
+        .filter(|app| !app.id.is_empty() && app.gateway.is_none())
+        .map(tokens)
+        .collect();
+    in_force.splice(..0, system.in_force());
+    Checked { documents: documents.len(), findings, in_force }
+}
+
+/// Which tokens the runtime of `app` would ask for, if it were started in this environment.
+fn tokens(app: &AppSettings) -> InForce {
+    let shown = |is_set| if is_set { "set" } else { "none" };
+    let rule = format!(
+        "API token: {}; admin token: {}",
+        shown(app.api.api_token.is_some()),
+        shown(app.api.admin_token.is_some())
+    );
+    InForce { area: "tokens", subject: app.id.clone(), rule }
 }
 
 /// The files of a [`Subject`], each read once.
@@ -98,8 +118,10 @@ struct Files<'a> {
 struct Group<'a> {
     apps: Vec<&'a AppSettings>,
     loaded: Arc<Loaded>,
-    /// The secret stores that are files, by name, or why they cannot be read.
-    secret_files: BTreeMap<String, Result<FileSecrets, Issue>>,
+    /// The resources in the subfolders of their folders.
+    unread: Vec<Resource>,
+    /// The content of the secret stores that are a file or the environment, by name, or why it cannot be read.
+    local_secrets: BTreeMap<String, Result<BTreeMap<String, Secret>, Issue>>,
 }
 
 impl<'a> Files<'a> {
@@ -118,9 +140,24 @@ impl<'a> Files<'a> {
             };
             configurations.entry(app.configuration.as_slice()).or_insert_with(load);
         }
-        let groups =
-            by_paths.into_iter().map(|(paths, apps)| Group::new(apps, cache.read(paths), &env));
-        Self { subject, groups: groups.collect(), configurations }
+        let mut groups: Vec<_> = by_paths
+            .into_iter()
+            .map(|(paths, apps)| Group::new(apps, cache.read(paths), environment))
+            .collect();
+        // A sidecar cannot know whether a subfolder is that of another app.
+        if subject.extent > Extent::Partial
+            || subject.apps.iter().all(|app| app.id.is_empty() || app.gateway.is_some())
+        {
+            let read: BTreeSet<_> = subject.apps.iter().flat_map(|app| &app.resources).collect();
+            for group in &mut groups {
+                let folders = group.apps[0].resources.iter().flat_map(|folder| subfolders(folder));
+                group.unread = folders
+                    .filter(|it| !read.contains(it))
+                    .flat_map(|it| outrigger_resources::load(&[it]).0)
+                    .collect();
+            }
+        }
+        Self { subject, groups, configurations }
     }
 
     fn has_errors(&self) -> bool {
@@ -135,19 +172,20 @@ impl<'a> Files<'a> {
 
     fn system(&self) -> System<'_> {
         let mut groups = Vec::new();
-        for Group { apps, loaded, secret_files } in &self.groups {
+        for Group { apps, loaded, unread, local_secrets } in &self.groups {
             let apps = apps.iter().map(|app| App {
                 id: &app.id,
                 namespace: &app.namespace,
                 is_gateway: app.gateway.is_some(),
                 configuration: self.configuration_of(app),
             });
-            let secrets = secret_files.iter().filter_map(|(name, file)| {
-                Some((name.clone(), file.as_ref().ok()?.all().keys().cloned().collect()))
+            let secrets = local_secrets.iter().filter_map(|(name, store)| {
+                Some((name.clone(), store.as_ref().ok()?.keys().cloned().collect()))
             });
             groups.push(AppGroup {
                 apps: if self.subject.is_folder_only { Vec::new() } else { apps.collect() },
                 resources: &loaded.resources,
+                unread,
                 components: if loaded.defaults {
                     ComponentSource::Defaults
                 } else {
@@ -165,32 +203,52 @@ impl<'a> Files<'a> {
     }
 }
 
+/// The first of the visible folders in `folder`. The resources may be at the root of a project, with any number of them.
+fn subfolders(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    const SUBFOLDERS_MAX: usize = 64;
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let is_visible_folder = |entry: &DirEntry| {
+        entry.file_type().is_ok_and(|it| it.is_dir())
+            && !entry.file_name().as_encoded_bytes().starts_with(b".")
+    };
+    entries.filter(is_visible_folder).map(|entry| entry.path()).take(SUBFOLDERS_MAX)
+}
+
 impl<'a> Group<'a> {
-    fn new(
-        apps: Vec<&'a AppSettings>,
-        loaded: Arc<Loaded>,
-        env: &dyn Fn(&str) -> Option<String>,
-    ) -> Self {
-        let mut group = Self { apps, loaded: Arc::clone(&loaded), secret_files: BTreeMap::new() };
+    fn new(apps: Vec<&'a AppSettings>, loaded: Arc<Loaded>, environment: &Environment) -> Self {
+        let mut group = Self {
+            apps,
+            loaded: Arc::clone(&loaded),
+            unread: Vec::new(),
+            local_secrets: BTreeMap::new(),
+        };
         for resource in &loaded.resources {
-            if let Body::Component(store) = &resource.body
-                && store.type_name == "secretstores.local.file"
-                && let Some(app) = group.user_of(resource)
-            {
-                let (values, _) =
-                    outrigger_resources::resolve(store, &|_, _, _| Ok(String::new()), env);
-                let opened = secrets_file(app, store, &Settings::new(store, &values));
-                group.secret_files.insert(
-                    store.head.name.clone(),
-                    opened.map_err(|failure| failure.into_issue(&store.origin)),
-                );
+            let Body::Component(store) = &resource.body else { continue };
+            if store.block() != "secretstores" {
+                continue;
             }
+            let Some(app) = group.user_of(resource) else { continue };
+            let env = |name: &str| environment.get(name).map(str::to_owned);
+            let (values, _) =
+                outrigger_resources::resolve(store, &|_, _, _| Ok(String::new()), &env);
+            let secrets =
+                match local_secrets(app, environment, store, &Settings::new(store, &values)) {
+                    Ok(None) => continue,
+                    // A local store has its secrets in memory, and answers at once.
+                    Ok(Some(opened)) => Ok(opened
+                        .bulk(&Metadata::new())
+                        .now_or_never()
+                        .and_then(Result::ok)
+                        .unwrap_or_default()),
+                    Err(failure) => Err(failure.into_issue(&store.origin)),
+                };
+            group.local_secrets.insert(store.head.name.clone(), secrets);
         }
         group
     }
 
     /// The first of the apps that gets `resource`.
-    fn user_of(&self, resource: &outrigger_resources::Resource) -> Option<&'a AppSettings> {
+    fn user_of(&self, resource: &Resource) -> Option<&'a AppSettings> {
         self.apps
             .iter()
             .copied()

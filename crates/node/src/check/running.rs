@@ -25,29 +25,44 @@ impl Node {
     /// When a typo in a name would leave something open.
     pub fn check_names(&self, subject: Subject) -> Result<(), Failure> {
         self.watched().subject = subject;
-        self.check_names_again()
+        let (findings, has_invalid_files) = self.look_up_names();
+        // The start fails for those files, with a better message than that a name in them is missing.
+        if has_invalid_files {
+            return Ok(());
+        }
+        refuse_errors(&findings)?;
+        self.announce(findings);
+        Ok(())
+    }
+
+    /// The same before a reload. Returns the errors, each of which holds up the apps that read its file.
+    pub(crate) fn check_names_again(&self) -> Vec<Issue> {
+        let (findings, has_invalid_files) = self.look_up_names();
+        let (errors, others): (Vec<_>, Vec<_>) =
+            findings.into_iter().partition(|issue| issue.severity == Severity::Error);
+        if !has_invalid_files {
+            self.announce(others);
+            self.list_findings();
+        }
+        errors
+    }
+
+    /// The findings, and whether documents are missing from them for errors of their own.
+    fn look_up_names(&self) -> (Vec<Issue>, bool) {
+        let subject = self.watched().subject.clone();
+        let files = Files::read(&subject, &self.environment, &self.resources);
+        (files.system().findings(), files.has_errors())
     }
 
     /// Queues a notice for each finding that is new.
-    pub(crate) fn check_names_again(&self) -> Result<(), Failure> {
+    fn announce(&self, findings: Vec<Issue>) {
         let mut watched = self.watched();
-        let files = Files::read(&watched.subject, &self.environment, &self.resources);
-        // An app whose files have errors is refused for those.
-        let findings = if files.has_errors() { Vec::new() } else { files.system().findings() };
-        resources::check(&findings, |count| {
-            Failure::new(
-                "OUTR-0016",
-                Exit::Usage,
-                format!("{count} protections would not be in force"),
-            )
-        })?;
         let new = findings.iter().filter(|issue| !watched.findings.contains(issue));
         self.notice(new.map(|issue| match issue.severity {
             Severity::Note => Notice::plain(Notice::from(issue).text),
             _ => Notice::from(issue),
         }));
         watched.findings = findings;
-        Ok(())
     }
 
     /// Puts the last findings on the list of problems, once for the process.
@@ -61,6 +76,13 @@ impl Node {
     fn watched(&self) -> MutexGuard<'_, Watched> {
         self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Fails if there is an error among `findings`.
+pub(crate) fn refuse_errors(findings: &[Issue]) -> Result<(), Failure> {
+    resources::check(findings, |count| {
+        Failure::new("OUTR-0016", Exit::Usage, format!("{count} protections would not be in force"))
+    })
 }
 
 /// Lists a name that points at nothing, or a protection that is not in force, until the result is dropped.

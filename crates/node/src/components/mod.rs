@@ -26,7 +26,7 @@ use super::{
     policies::Policies,
     resources::{Loaded, is_default},
 };
-use crate::settings::app::AppSettings;
+use crate::settings::{Environment, app::AppSettings};
 use backend::{Backend, Lookups};
 use outrigger_calls::{CallOptions, CallPolicy, CallerLimits, HttpEndpoint, Inbound};
 use outrigger_command::failure::{Exit, Failure};
@@ -69,6 +69,8 @@ use std::{
     time::Duration,
 };
 
+/// The type of the secret store that reads variables.
+pub(crate) const ENV_SECRETS: &str = "secretstores.local.env";
 /// Timeout for probing an address. Loopback connects at once or not at all.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The broker setting for how long event ids are remembered, and its default.
@@ -638,17 +640,10 @@ impl Builder<'_> {
         settings: &Settings<'_>,
     ) -> Result<Vec<&'static str>, Failure> {
         let name = &component.head.name;
-        let store: Arc<dyn SecretStore> = match component.type_name.as_str() {
-            "secretstores.local.env" => {
-                // The default store was not configured by the user, so it must not expose the whole environment.
-                let given = |name: &str| !is_default(component) || name.starts_with("APP_");
-                let variables = self.node.environment.pairs().filter(|(name, _)| given(name));
-                // The later value wins, which is the app's own.
-                let variables = variables.chain(self.app.environment.pairs());
-                Arc::new(EnvSecrets::new(variables, settings.text("prefix").unwrap_or_default()))
-            }
-            "secretstores.local.file" => Arc::new(secrets_file(self.app, component, settings)?),
-            kind => {
+        let store = match local_secrets(self.app, &self.node.environment, component, settings)? {
+            Some(store) => store,
+            None => {
+                let kind = &component.type_name;
                 let opened = secrets::open(kind, settings, &self.connector_context(component))?;
                 opened.ok_or_else(|| no_connector(component))?
             }
@@ -668,16 +663,31 @@ impl AppSettings {
     }
 }
 
-/// Reads the file of a component of the type `secretstores.local.file`.
-pub(crate) fn secrets_file(
+/// Opens a secret store that is a file, or the `environment` of the process; `None` for any other type.
+pub(crate) fn local_secrets(
     app: &AppSettings,
+    environment: &Environment,
     component: &Component,
     settings: &Settings<'_>,
-) -> Result<FileSecrets, Failure> {
-    let path = app.file_of(component, settings.required("secretsFile")?);
-    let multi_valued = settings.switch("multiValued")?.unwrap_or_default();
-    let separator = settings.text("nestedSeparator").unwrap_or(":");
-    FileSecrets::open(&path, separator, multi_valued).map_err(|reason| unusable(component, &reason))
+) -> Result<Option<Arc<dyn SecretStore>>, Failure> {
+    Ok(Some(match component.type_name.as_str() {
+        ENV_SECRETS => {
+            // The default store was not configured by the user, so it must not expose the whole environment.
+            let given = |name: &str| !is_default(component) || name.starts_with("APP_");
+            let variables = environment.pairs().filter(|(name, _)| given(name));
+            // The later value wins, which is the app's own.
+            let variables = variables.chain(app.environment.pairs());
+            Arc::new(EnvSecrets::new(variables, settings.text("prefix").unwrap_or_default()))
+        }
+        "secretstores.local.file" => {
+            let path = app.file_of(component, settings.required("secretsFile")?);
+            let multi_valued = settings.switch("multiValued")?.unwrap_or_default();
+            let separator = settings.text("nestedSeparator").unwrap_or(":");
+            let opened = FileSecrets::open(&path, separator, multi_valued);
+            Arc::new(opened.map_err(|reason| unusable(component, &reason))?)
+        }
+        _ => return Ok(None),
+    }))
 }
 
 fn durability(

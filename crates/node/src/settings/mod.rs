@@ -83,7 +83,10 @@ impl Layers {
         origin: Origin,
     ) -> Result<(), Failure> {
         for value in &mut values {
-            if setting.secret && matches!(origin, Origin::Flag(_)) && value.trim().is_empty() {
+            if secrets::opens_when_empty(setting)
+                && matches!(origin, Origin::Flag(_))
+                && value.trim().is_empty()
+            {
                 return Err(Failure::new(
                     "OUTR-0001",
                     Exit::Usage,

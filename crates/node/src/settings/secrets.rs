@@ -43,6 +43,12 @@ impl NearMiss {
     }
 }
 
+/// Whether `setting` is a token without which an API is open. Scripts pass the other secrets empty on purpose, as `--join` on
+/// the first node.
+pub(super) fn opens_when_empty(setting: &Setting) -> bool {
+    setting.secret && (setting.key.starts_with("api.") || setting.key.starts_with("app."))
+}
+
 /// The variables that hold a secret under a plainly misspelt name.
 pub(super) fn typos(environment: &Environment) -> Vec<NearMiss> {
     let filled = environment.pairs().filter(|(_, value)| !value.is_empty());
@@ -108,7 +114,10 @@ fn likeness(given: &str, meant: &str) -> Option<Likeness> {
         return Some(if is_ours { Likeness::Typo } else { Likeness::Similar });
     }
     if given.len() != meant.len() {
-        return None;
+        // `DAPR_TOKEN`. Many apps have an `APP_TOKEN` of their own.
+        let lacks_middle =
+            matches!(meant[..], [first, _, last] if first != "APP" && given == [first, last]);
+        return lacks_middle.then_some(Likeness::Similar);
     }
     let mut differing = given.into_iter().zip(meant).filter(|(given, meant)| given != meant);
     differing.try_fold(Likeness::Typo, |least, (given, meant)| {
@@ -158,7 +167,11 @@ mod tests {
             assert!(start(&[(&name, "s3cret")]).unwrap().is_empty());
             assert!(start(&[(&name, "")]).unwrap()[0].starts_with(&format!("{name} is empty")));
             let flag = Origin::Flag(setting.flag.to_owned());
-            assert!(Layers::default().set(setting, vec![String::new()], flag).is_err());
+            let is_refused = Layers::default().set(setting, vec![String::new()], flag).is_err();
+            assert_eq!(
+                is_refused,
+                ["admin-token", "dapr-api-token", "app-api-token"].contains(&setting.flag)
+            );
             for place in 0..name.len() {
                 let mut slip = name.clone();
                 slip.remove(place);

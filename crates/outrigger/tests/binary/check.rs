@@ -47,6 +47,15 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
         ("  hostnames: [shop.example]\n", ""),
         ("/admin", "/admin/:id"),
         ("/admin", "/"),
+        ("shop.example", "shop.org"),
+        (
+            "shop.example]\n  rules:\n  - matches: [{path: {value: /admin",
+            "shop.org]\n  rules:\n  - matches: [{path: {type: RegularExpression, value: '/a-b/[0-9]+'",
+        ),
+        (
+            "  rules:",
+            "  rules:\n  - {matches: [{path: {value: /api}}], backendRefs: [{name: shop}], filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: /}}}]}",
+        ),
         ("filters:", "filters: [] #"),
         ("    filters", "  - filters"),
     ] {
@@ -67,7 +76,7 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
     let internal = GUARDED
         .replace("private", "internal")
         .replace("shop.example", "office")
-        .replace("filters", "#");
+        .replace("filters:", "filters: [] #");
     sandbox.file("resources/internal.yaml", &internal);
     assert!(run(&["check", "--strict"]).status.success());
 }
@@ -137,4 +146,38 @@ fn a_guard_holds_for_another_case_and_follows_the_files_of_its_contract() {
     assert!(http(port, "GET", "/Admin", "").body.contains("first"));
     require("second");
     eventually("the new contract", || http(port, "GET", "/Admin", "").body.contains("second"));
+}
+
+#[test]
+fn a_protection_in_a_subfolder_is_found() {
+    let sandbox = Sandbox::new();
+    sandbox.file("resources/routes.yaml", ROUTES);
+    sandbox.file("resources/more/private.yaml", GUARDED);
+    assert!(stdout(&sandbox.output(&["check"])).contains("private is not in force: subfolders"));
+    assert!(sandbox.output(&["check", "resources", "resources/more"]).status.success());
+}
+
+#[test]
+fn each_app_is_reloaded_or_refused_for_its_own_files() {
+    let sandbox = Sandbox::new();
+    let app = |id| {
+        format!("{{appID: {id}, appDirPath: ., resourcesPath: {id}, command: [sleep, '600']}}")
+    };
+    let policy = |name, app| {
+        format!(
+            "{{apiVersion: dapr.io/v1alpha1, kind: WorkflowAccessPolicy, metadata: {{name: {name}}}, scopes: [{app}]}}"
+        )
+    };
+    sandbox.file("dapr.yaml", &format!("version: 1\napps: [{}, {}]", app("shop"), app("billing")));
+    sandbox.file("shop/a.yaml", "---");
+    sandbox.file("billing/a.yaml", &policy("a", "billing"));
+    let mut running = sandbox.start(&["run", "--ephemeral", "-f", "."]);
+    running.until("eady");
+    sandbox.file("shop/a.yaml", "broken: [");
+    sandbox.file("billing/a.yaml", &policy("a", "biling"));
+    running.until("names the app biling");
+    sandbox.file("shop/a.yaml", &policy("new", "shop"));
+    running.until("policy new added");
+    sandbox.file("billing/a.yaml", "\n");
+    running.until("the file is empty, and had the protection a");
 }

@@ -76,6 +76,12 @@ impl GatewayResource {
         policy.openapi.iter().map(|(it, _)| it).chain(&policy.proto).map(|it| &it.path).collect()
     }
 
+    /// The rules that have a policy, if it is a valid route.
+    pub fn guarded_rules(&self) -> impl Iterator<Item = &Rule> {
+        let rules = if let Ok(Spec::Route(route)) = &self.spec { &route.rules[..] } else { &[] };
+        rules.iter().filter(|rule| rule.filters.policy.is_some())
+    }
+
     /// Whether it is a route.
     #[must_use]
     pub fn is_route(&self) -> bool {

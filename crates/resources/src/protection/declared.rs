@@ -82,11 +82,17 @@ pub(crate) const ENTRIES: &[Group] = &[
     },
     Group {
         owners: &["*.redis"],
-        settings: &[optional("enableTLS", "true").mistaken_for(&["tls", "useTLS", "enableSSL"])],
+        settings: &[text("enableTLS", "true").empty(Empty::Quoted).mistaken_for(&[
+            "tls",
+            "useTLS",
+            "enableSSL",
+        ])],
     },
     Group {
         owners: &["state.cassandra"],
-        settings: &[optional("enableHostVerification", "true").mistaken_for(&["enableTLS"])],
+        settings: &[text("enableHostVerification", "true")
+            .empty(Empty::Quoted)
+            .mistaken_for(&["enableTLS"])],
     },
     Group {
         owners: &["*.postgresql", "*.postgres"],
@@ -94,7 +100,10 @@ pub(crate) const ENTRIES: &[Group] = &[
     },
     Group { owners: &["*.kafka"], settings: &[optional("caCert", "PEM text")] },
     Group { owners: &["bindings.http"], settings: &[optional("mtlsRootCA", "ca.pem")] },
-    Group { owners: &["secretstores.local.env"], settings: &[optional("prefix", "SHOP_")] },
+    Group {
+        owners: &["secretstores.local.env"],
+        settings: &[text("prefix", "SHOP_").empty(Empty::Quoted)],
+    },
 ];
 
 const CONFIGURATION: &[Setting] = &[
@@ -149,7 +158,7 @@ const WORKFLOW_ACCESS: &[Setting] = &[
 const RESILIENCY: &[Setting] = &[
     SCOPES.empty(Empty::Any),
     section("spec.policies.rateLimits").empty(Empty::Any),
-    section("spec.targets.apps.*.inbound").tolerant(),
+    section("spec.targets.apps.*.inbound").tolerant().mistaken_for(&["ingress", "incoming"]),
     text("spec.targets.apps.*.inbound.rateLimit", "hundred"),
     text("spec.targets.apps.*.inbound.bulkhead", "narrow"),
 ];
@@ -201,6 +210,7 @@ const CONFIG_NAMES: &[&str] = &[
     "configuration",
     "configurationFile",
     "configurationPath",
+    "daprConfig",
 ];
 
 const RUN: &[Setting] = &[

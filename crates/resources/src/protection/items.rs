@@ -6,32 +6,10 @@ use crate::{
     type_catalog::{self, Block},
 };
 
-/// The methods of HTTP and of its common extensions.
-const METHODS: [&str; 23] = [
-    "*",
-    "GET",
-    "HEAD",
-    "POST",
-    "PUT",
-    "PATCH",
-    "DELETE",
-    "OPTIONS",
-    "TRACE",
-    "CONNECT",
-    "QUERY",
-    "PURGE",
-    "SEARCH",
-    "REPORT",
-    "PROPFIND",
-    "PROPPATCH",
-    "MKCOL",
-    "COPY",
-    "MOVE",
-    "LOCK",
-    "UNLOCK",
-    "LINK",
-    "UNLINK",
-];
+/// The methods of HTTP and of its extensions, with blanks between them.
+const METHODS: &str = "* GET HEAD POST PUT PATCH DELETE OPTIONS TRACE CONNECT QUERY PURGE ACL BASELINE-CONTROL BIND CHECKIN \
+    CHECKOUT COPY LABEL LINK LOCK MERGE MKACTIVITY MKCALENDAR MKCOL MKREDIRECTREF MKWORKSPACE MOVE NOTIFY ORDERPATCH PROPFIND \
+    PROPPATCH REBIND REPORT SEARCH SUBSCRIBE UNBIND UNCHECKOUT UNLINK UNLOCK UNSUBSCRIBE VERSION-CONTROL";
 
 /// The type of a single value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +53,10 @@ pub(crate) enum NeverMatches {
     NotAPath,
     #[error("in a regular expression, /.* stands for everything below a path")]
     GlobInExpression,
+    #[error(
+        "an expression has to match the whole path, so end it in .* for a prefix, or else in $"
+    )]
+    PrefixInExpression,
     #[error("it is no {what}{}", near.map(|near| format!("; did you mean {near}?")).unwrap_or_default())]
     Unknown { what: &'static str, near: Option<&'static str> },
 }
@@ -99,6 +81,9 @@ impl Item {
         forbid(text, |c| c.is_control() || is_curly_quote(c) || hidden_character(c).is_some())?;
         match self {
             Self::Text | Self::Secret => Ok(()),
+            // Such a name can have a star in it. Only a deny list refuses that, where a mistaken wildcard leaves something open.
+            Self::Name(Noun::Topic) if text != "*" => forbid(text, |c| "=\"".contains(c)),
+            Self::Name(Noun::Secret) if text != "*" => forbid(text, |c| c == '"'),
             Self::Name(_) | Self::Header | Self::ComponentType if text.contains('*') => {
                 Err(NeverMatches::Wildcard)
             }
@@ -121,12 +106,12 @@ fn forbid(text: &str, is_forbidden: impl Fn(char) -> bool) -> Result<(), NeverMa
 }
 
 fn method(text: &str) -> Result<(), NeverMatches> {
-    if METHODS.iter().any(|method| method.eq_ignore_ascii_case(text)) {
+    if METHODS.split(' ').any(|method| method.eq_ignore_ascii_case(text)) {
         return Ok(());
     }
     Err(NeverMatches::Unknown {
         what: "method of HTTP, nor * for all",
-        near: nearest(text, METHODS),
+        near: nearest(text, METHODS.split(' ')),
     })
 }
 
@@ -146,7 +131,11 @@ fn path(text: &str, not_special: &str) -> Result<(), NeverMatches> {
     if text.contains(",/") {
         return Err(NeverMatches::Character(','));
     }
-    forbid(&text.replace("[^", "["), |c| " #^|".contains(c) || not_special.contains(c))
+    // As in `POST /orders`.
+    if text.contains(" /") || text.trim() != text {
+        return Err(NeverMatches::Character(' '));
+    }
+    forbid(&text.replace("[^", "["), |c| "#^|".contains(c) || not_special.contains(c))
 }
 
 fn path_expression(text: &str) -> Result<(), NeverMatches> {
@@ -156,6 +145,8 @@ fn path_expression(text: &str) -> Result<(), NeverMatches> {
         Err(NeverMatches::Parameter)
     } else if text.ends_with("/*") || text.ends_with("/**") || text.contains("/*/") {
         Err(NeverMatches::GlobInExpression)
+    } else if text.starts_with('^') && !text.contains(['$', '*', '+']) {
+        Err(NeverMatches::PrefixInExpression)
     } else {
         Ok(())
     }

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 /// An item of a list that can never match.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("has \"{text}\", which can never match: {why}")]
+#[error("has \"{text}\", which cannot match as meant: {why}")]
 pub(crate) struct BadItem {
     text: String,
     why: NeverMatches,
@@ -27,6 +27,9 @@ pub(crate) fn split(text: &str, item: Item, denies: bool) -> Result<Vec<String>,
         // A name with blanks never has a colon before one: that is a line of a mapping.
         if piece.contains(": ") {
             return Err(BadItem { text: piece, why: NeverMatches::Character(':') });
+        }
+        if denies && piece.contains('*') {
+            return Err(BadItem { text: piece, why: NeverMatches::Wildcard });
         }
         let words: Vec<&str> =
             piece.split([' ', '\t', '|']).filter(|word| !matches!(*word, "" | "-")).collect();

@@ -82,6 +82,8 @@ pub(crate) enum Empty {
     Explicit,
     /// None: `[]` reads as "nothing is allowed", and would allow everything.
     Never,
+    /// `""`, which is a common way to say "the default".
+    Quoted,
     /// Any, since it is commonly left empty, and that opens nothing.
     Any,
 }
@@ -94,7 +96,7 @@ impl Setting {
 
     /// Whether a secret or variable that it refers to must not be empty.
     pub(crate) fn needs_referred_value(&self) -> bool {
-        self.empty != Empty::Any || self.form == Form::One(Item::Secret)
+        matches!(self.empty, Empty::Explicit | Empty::Never) || self.form == Form::One(Item::Secret)
     }
 
     /// The error for a value at `origin` that protects nothing.

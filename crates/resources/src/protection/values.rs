@@ -160,16 +160,16 @@ pub(super) fn may_be_empty(setting: &Setting, empty: &Node) -> bool {
     match setting.empty {
         Empty::Any => true,
         Empty::Explicit => empty.text().is_none(),
+        Empty::Quoted => !empty.is_null(),
         Empty::Never => false,
     }
 }
 
-/// Whether the mapping around an `empty` list restricts without it: it denies by default, or `[]` stands beside a deny list.
+/// Whether the mapping around an `empty` list restricts without it: its action or its default is `deny`, or `[]` stands beside a deny list.
 fn restricts_otherwise(mapping: &Node, empty: &Node) -> bool {
     mapping.entries().iter().any(|entry| {
         let is_deny_list = entry.key.starts_with("denied") && !entry.node.is_empty();
-        let denies_by_default =
-            entry.node.text().is_some_and(|text| text.eq_ignore_ascii_case("deny"));
-        denies_by_default || is_deny_list && empty.text().is_none()
+        let says_deny = entry.node.text().is_some_and(|text| text.eq_ignore_ascii_case("deny"));
+        says_deny || is_deny_list && empty.text().is_none()
     })
 }

@@ -174,11 +174,14 @@ fn finish(report: &mut Report, mut fields: Fields<'_>) {
         key.contains(|c: char| c.is_ascii_uppercase())
             && key.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
     };
-    while let Some((key, position)) = fields.take_unread(variable) {
+    // Without its token, an API would be open.
+    let is_token = |key: &str| crate::is_runtime_secret(key) && key.ends_with("TOKEN");
+    let is_like_env = |key: &str| key.starts_with("env") || spellings::is_slip(key, "env");
+    while let Some((key, position)) = fields.take_unread(|key| variable(key) || is_like_env(key)) {
         let message = format!("{} is not known and has no effect", fields.path_of(key));
-        // Without its token, an API would be open.
-        let is_token = crate::is_runtime_secret(key) && key.ends_with("TOKEN");
-        let severity = if is_token { Severity::Error } else { Severity::Warning };
+        let has_token =
+            is_token(key) || fields.key_positions(key).iter().any(|(name, _)| is_token(name));
+        let severity = if has_token { Severity::Error } else { Severity::Warning };
         let issue = Issue::new(severity, codes::UNKNOWN_FIELD, report.origin(position), message);
         report.push(issue.remedy("Variables of the app belong below env: move it there."));
     }

@@ -64,7 +64,9 @@ impl System<'_> {
                     Body::WorkflowAccessPolicy(policy) => {
                         add(&apps_of(&policy.head), workflows(policy))
                     }
-                    Body::Gateway(document) => add(name, routes(document, &policies)),
+                    Body::Gateway(document) => {
+                        add(&with_limits(&document.head), routes(document, &policies))
+                    }
                     Body::Configuration(configuration)
                         if group.apps.is_empty() && configuration.restricts() =>
                     {
@@ -103,6 +105,18 @@ fn apps_of(head: &Head) -> String {
     if head.scopes.is_empty() { "every app".to_owned() } else { listed(&head.scopes) }
 }
 
+/// The name of a document, with the namespace and the apps to which it is limited.
+fn with_limits(head: &Head) -> String {
+    let namespace =
+        head.namespace.as_ref().map(|namespace| format!(" in {namespace}")).unwrap_or_default();
+    let apps = if head.scopes.is_empty() {
+        String::new()
+    } else {
+        format!(" of {}", listed(&head.scopes))
+    };
+    format!("{}{apps}{namespace}", head.name)
+}
+
 fn calls(control: &AccessControl) -> Vec<Rule> {
     let may = |action| if action == Action::Allow { "may" } else { "may not" };
     let policies = control.policies.as_deref().unwrap_or_default();
@@ -131,7 +145,7 @@ fn calls(control: &AccessControl) -> Vec<Rule> {
     }
     let who = if default == Action::Allow { "open: every" } else { "no" };
     let other = if policies.is_empty() { "" } else { " other" };
-    rules.push(format!("{who}{other} app may call it"));
+    rules.push(format!("{who}{other} app may call its methods"));
     rules.into_iter().map(|rule| ("calls", rule)).collect()
 }
 
@@ -205,6 +219,9 @@ fn encryption(store: &Component) -> String {
         Some(ValueSource::Literal(_)) => "encrypted with a key in its file".to_owned(),
         None if store.type_name == "state.cached" => {
             format!("as {}", store.literal("store").unwrap_or("its store"))
+        }
+        None if store.entry("secondaryEncryptionKey").is_some() => {
+            "not encrypted: a secondary key only decrypts".to_owned()
         }
         None => "not encrypted".to_owned(),
     }

@@ -165,7 +165,7 @@ impl<'a> Lookup<'a> {
                 .or_else(|| self.lone_topic(resource, mention)),
             // A policy may name components that only some of its apps have.
             Noun::Component(Some(_)) => {
-                self.unknown(head, mention).or_else(|| self.out_of_scope(head, mention))
+                self.unknown(head, mention).or_else(|| self.out_of_scope(resource, mention))
             }
             _ => self.unknown(head, mention),
         }
@@ -219,30 +219,44 @@ impl<'a> Lookup<'a> {
         let is_at_hand = matches!(noun, Noun::Component(_) | Noun::Secret);
         let is_complete = is_at_hand || self.system.extent > Extent::Partial;
         let original = names.original_of(id).filter(|original| !is_listed(head, mention, original));
-        let severity = match original {
-            Some(original) if !is_complete && !is_plain_typo(id, original) => Severity::Note,
-            Some(_) if mention.denies => Severity::Error,
-            Some(_) => Severity::Warning,
-            None if !is_complete => return None,
-            None if self.system.extent == Extent::Whole => Severity::Warning,
-            // Policies and secret scopes are often shared by systems that have different components.
-            None if matches!(noun, Noun::Component(Some(_))) && !mention.denies => {
-                Severity::Warning
-            }
-            None => Severity::Note,
-        };
+        let severity =
+            match original {
+                // It may well be the name of another app.
+                Some(original) if !is_complete && !is_plain_typo(id, original) => {
+                    if mention.denies { Severity::Warning } else { Severity::Note }
+                }
+                Some(_) if mention.denies => Severity::Error,
+                Some(_) => Severity::Warning,
+                // Secrets differ between environments, and a list may name those of all.
+                None if !is_complete
+                    || *noun == Noun::Secret && self.system.extent != Extent::Whole =>
+                {
+                    return None;
+                }
+                None if *noun == Noun::Secret => Severity::Note,
+                None if self.system.extent == Extent::Whole => Severity::Warning,
+                // Policies and secret scopes are often shared by systems that have different components.
+                None if matches!(noun, Noun::Component(Some(_))) && !mention.denies => {
+                    Severity::Warning
+                }
+                None => Severity::Note,
+            };
         let message = format!("{key} names the {noun} {name}, which is not known");
         Some(finding(severity, mention, message, original.or_else(|| names.nearest(id))))
     }
 
     /// The issue of a component that an app of the document may not use.
-    fn out_of_scope(&self, head: &Head, mention: &Mention) -> Option<Issue> {
+    fn out_of_scope(&self, resource: &Resource, mention: &Mention) -> Option<Issue> {
         let Mention { noun, name, .. } = mention;
         let components = self.components.get(name.as_str())?;
-        let lacks = |app: &&String| {
-            components.iter().all(|component| !component.head.applies_to(app, None))
-        };
-        let app = head.scopes.iter().filter(|app| self.shared.apps.contains(app)).find(lacks)?;
+        let mut apps: Vec<&str> = resource.head().scopes.iter().map(String::as_str).collect();
+        // Every app builds a component without scopes. Other documents are only idle in an app that lacks what they name.
+        if apps.is_empty() && matches!(resource.body, Body::Component(_)) {
+            apps.extend(self.group.apps.iter().map(|app| app.id));
+        }
+        let lacks =
+            |app: &&str| components.iter().all(|component| !component.head.applies_to(app, None));
+        let app = apps.into_iter().filter(|app| self.shared.apps.contains(app)).find(lacks)?;
         let issue = finding(
             Severity::Warning,
             mention,

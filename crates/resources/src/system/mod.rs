@@ -45,6 +45,8 @@ pub struct AppGroup<'a> {
     pub apps: Vec<App<'a>>,
     /// The resources, with the default components if the apps get those.
     pub resources: &'a [Resource],
+    /// The resources in subfolders, which no app reads.
+    pub unread: &'a [Resource],
     /// Where the components among them come from.
     pub components: ComponentSource,
     /// The names of the secrets in each store that can be read without a server.

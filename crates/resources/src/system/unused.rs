@@ -1,7 +1,11 @@
 //! Protections that are valid, and that nothing uses.
 
-use super::{Extent, System};
-use crate::{Body, Issue, Origin, Resource, Severity, codes, gateway::Spec};
+use super::{AppGroup, ComponentSource, Extent, System};
+use crate::{
+    Body, Issue, Origin, Resource, Severity, codes,
+    gateway::Spec,
+    protection::{Empty, declared},
+};
 use std::{collections::BTreeSet, path::PathBuf};
 
 pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
@@ -13,6 +17,8 @@ pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
         used.configuration_files.is_empty() && system.apps().any(|app| !app.is_gateway);
     let mut issues = Vec::new();
     for group in &system.groups {
+        issues.extend(in_subfolders(group));
+        issues.extend(unreached_limits(group));
         for resource in group.resources {
             let name = resource.head().name.as_str();
             let (message, remedy) = match &resource.body {
@@ -65,6 +71,63 @@ pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
     issues
 }
 
+/// The protections in subfolders. One with the name of a document that is read is a variant of that, as for another environment.
+fn in_subfolders(group: &AppGroup<'_>) -> Vec<Issue> {
+    let is_default = |resource: &&Resource| {
+        group.components == ComponentSource::Defaults && matches!(resource.body, Body::Component(_))
+    };
+    let read: BTreeSet<_> =
+        group.resources.iter().filter(|it| !is_default(it)).map(|it| &it.head().name).collect();
+    let protects = |resource: &&Resource| match &resource.body {
+        Body::WorkflowAccessPolicy(_) => true,
+        Body::Gateway(document) => document.guarded_rules().next().is_some(),
+        Body::Component(component) => {
+            let mut settings = component
+                .metadata
+                .iter()
+                .filter_map(|entry| declared::entry(&component.type_name, &entry.name));
+            settings.any(|setting| matches!(setting.empty, Empty::Explicit | Empty::Never))
+        }
+        _ => false,
+    };
+    let issue = |resource: &Resource| {
+        let message = format!("{} is not in force: subfolders are not read", resource.head().name);
+        Issue::new(Severity::Warning, codes::NOT_IN_FORCE, resource.origin.clone(), message)
+            .remedy("Move the file up, or name its folder as a further resources path.")
+    };
+    group
+        .unread
+        .iter()
+        .filter(protects)
+        .filter(|resource| !read.contains(&resource.head().name))
+        .map(issue)
+        .collect()
+}
+
+/// The inbound limits of an app that are only in documents which that app does not get. Its own runtime applies them.
+fn unreached_limits(group: &AppGroup<'_>) -> Vec<Issue> {
+    let mut limited = BTreeSet::new();
+    let mut unreached = Vec::new();
+    for resource in group.resources {
+        let Body::Resiliency(resiliency) = &resource.body else { continue };
+        for (id, _) in resiliency.targets.apps.iter().filter(|(_, app)| app.inbound.is_some()) {
+            if resource.applies_to(id, None) {
+                limited.insert(id);
+            } else if group.apps.is_empty() || group.apps.iter().any(|app| app.id == id) {
+                unreached.push((id, &resource.origin));
+            }
+        }
+    }
+    let issue = |(id, origin): (&String, &Origin)| {
+        let message = format!(
+            "the inbound limits of {id} are not in force: {id} is not in the scopes of this document"
+        );
+        Issue::error(codes::NOT_IN_FORCE, origin.clone(), message)
+            .remedy(format!("Add {id} to scopes."))
+    };
+    unreached.into_iter().filter(|(id, _)| !limited.contains(id)).map(issue).collect()
+}
+
 #[derive(Default)]
 struct Used<'a> {
     route_policies: BTreeSet<&'a str>,
@@ -96,7 +159,7 @@ impl<'a> Used<'a> {
         {
             used.of_gateway.extend(group.resources.iter().map(|resource| &resource.origin));
         }
-        for configuration in system.groups.iter().flat_map(super::AppGroup::configurations) {
+        for configuration in system.groups.iter().flat_map(AppGroup::configurations) {
             let handlers = configuration
                 .http_pipeline
                 .iter()

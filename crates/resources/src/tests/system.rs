@@ -90,6 +90,12 @@ fn each_wrong_name_is_found_with_the_right_one() {
             Warning,
             "ExtensionRef",
         ),
+        (
+            "spec: {targets: {apps: {billing: {}}",
+            "scopes: [shop], spec: {targets: {apps: {billing: {inbound: {}}}",
+            Error,
+            "Add billing",
+        ),
         ("billing='", "billnig='", Error, "mean billing?"),
         ("value: refunds", "value: refund", Error, "mean refunds?"),
         ("scopes: [billing]", "scopes: [Billing]", Error, "mean billing?"),
@@ -118,7 +124,7 @@ fn an_app_that_may_run_elsewhere_refuses_no_start() {
         []
     );
     assert_eq!(severities("{name: w}, scopes: [stock]", Extent::RunFile), [Severity::Note]);
-    assert_eq!(severities("{name: w}, scopes: [ship]", Extent::Partial), [Severity::Note]);
+    assert_eq!(severities("{name: w}, scopes: [ship]", Extent::Partial), [Severity::Warning]);
     assert_eq!(severities("{name: w}, scopes: [billnig]", Extent::Partial), [Severity::Error]);
     let declared =
         "{name: w, annotations: {outrigger.dev/defined-elsewhere: ship}}, scopes: [ship]";
@@ -132,7 +138,7 @@ fn what_is_in_force_is_told() {
         rules.iter().map(|it| format!("{} {}: {}", it.area, it.subject, it.rule)).collect();
     for expected in [
         "calls billing: shop (default, public) may not call anything",
-        "calls billing: open: every other app may call it",
+        "calls billing: open: every other app may call its methods",
         "routes site: /... to shop: open",
         "routes site: /admin/... to billing: needs an API key",
         "secrets shop: of vault it may read everything but signing",

@@ -173,6 +173,12 @@ fn withheld(host: &Host, why: &Withheld) -> Fault {
             let message = "the request with this idempotency key was done, and its response goes only to the credentials that it had";
             refusal(host, &catalogue::IDEMPOTENCY_MISMATCH, message.to_owned())
         }
+        Withheld::UnknownOwner { status } => {
+            let message = format!(
+                "the request with this idempotency key was done and answered with {status}, but its credentials were not stored"
+            );
+            refusal(host, &catalogue::IDEMPOTENCY_NOT_STORED, message)
+        }
         Withheld::NoBody { status } => {
             let message = format!(
                 "the request with this idempotency key was done and answered with {status}, but the response was too large to store, or cut off"

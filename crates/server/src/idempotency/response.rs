@@ -35,6 +35,8 @@ struct Stored {
 pub(super) enum Withheld {
     /// Other credentials have made the request.
     OtherOwner,
+    /// It was stored without its owner.
+    UnknownOwner { status: u32 },
     /// Only its status was stored.
     NoBody { status: u32 },
 }
@@ -111,7 +113,10 @@ pub(super) async fn keep(
 pub(super) fn replay(stored: Bytes, owner: &Owner) -> Result<Reply, Withheld> {
     let stored = Stored::decode_record(stored).unwrap_or_default();
     if !owner.owns(stored.owner.as_ref()) {
-        return Err(Withheld::OtherOwner);
+        // If the owner is not known, this may be its own retry. It must not be told that its key is another request's.
+        return Err(stored
+            .owner
+            .map_or(Withheld::UnknownOwner { status: stored.status }, |_| Withheld::OtherOwner));
     }
     let status = u16::try_from(stored.status).ok().and_then(|it| StatusCode::from_u16(it).ok());
     let (status, content) =

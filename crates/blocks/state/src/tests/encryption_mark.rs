@@ -122,3 +122,18 @@ async fn a_flush_encrypts_pending_values_once() {
     own.before_flush(&mut changes, soon(&store)).await.unwrap();
     assert_eq!(changes, once);
 }
+
+#[tokio::test(start_paused = true)]
+async fn running_runtimes_follow_the_mark() {
+    let (_world, store) = fresh();
+    let plain = mark(&store, Encryption::default(), "shop||", "db");
+    let encrypting = mark(&store, keys(), "shop||", "db");
+    plain.before_write(soon(&store)).await.unwrap();
+    encrypting.before_write(soon(&store)).await.unwrap();
+    encrypting.remove(soon(&store)).await.unwrap();
+
+    store.space().world().sleep(std::time::Duration::from_secs(11)).await;
+    encrypting.before_write(soon(&store)).await.unwrap();
+    assert!(!plain.allows_writes());
+    assert!(plain.before_write(soon(&store)).await.is_err());
+}

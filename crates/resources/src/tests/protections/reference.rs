@@ -28,6 +28,7 @@ fn row(setting: &Setting) -> String {
     };
     let empty = match (setting.empty, setting.form) {
         (Empty::Any, _) => "yes",
+        (Empty::Quoted, _) => "as `\"\"`",
         (Empty::Never, _) => "no",
         (Empty::Explicit, Form::Section) => "as `{}`",
         (Empty::Explicit, _) => "as `[]`",

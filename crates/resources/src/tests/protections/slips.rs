@@ -90,7 +90,9 @@ fn wrong_values(sample: &Sample) -> Vec<Slip> {
         sample.document.pointer(parent(&sample.pointer)).unwrap().as_object().unwrap().values();
     let is_shut_anyway = matches!(setting.form, Form::List(_) | Form::Sections)
         && siblings.any(|value| value == "deny");
-    if setting.empty != Empty::Any && !is_shut_anyway {
+    if setting.empty == Empty::Quoted {
+        values.push("null");
+    } else if setting.empty != Empty::Any && !is_shut_anyway {
         values.extend(["null", "''", "' '", "[null]"]);
     }
     if sample.owner == "Configuration" {
@@ -100,9 +102,8 @@ fn wrong_values(sample: &Sample) -> Vec<Slip> {
         values.extend(["! (a)", "!a b", "\u{201c}a\u{201d}", "a\u{200b}", "{a: b}"]);
         values.extend(match item {
             Item::Text | Item::Secret => &[][..],
-            Item::Name(_) | Item::Header => {
-                &["'*'", "'a*'", "'${A}'", "'{{ .Values.a }}'", "'a=b'"]
-            }
+            Item::Name(_) if setting.denies => &["'*'", "'a*'", "'${A}'", "'{{ .Values.a }}'"],
+            Item::Name(_) | Item::Header => &["'*'", "'${A}'", "'{{ .Values.a }}'"],
             Item::Method => &["FETCH", "DELTE", "ALL"],
             Item::ComponentType => &["redis", "state.rdis", "'state.*'", "state.redis/1"],
             Item::PathPattern | Item::PathGlob | Item::RoutePath | Item::RouteExpression => {
