@@ -1,5 +1,6 @@
 //! Lock-free counter, gauge and histogram.
 
+use crate::striped::Striped;
 use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet},
     metrics::{MetricType, TypedMetric, family::MetricConstructor},
@@ -16,12 +17,12 @@ use std::{
 /// A counter. Unlike the library's it keeps the exact name it is registered under: half of the names that dashboards know
 /// do not end in `_total`.
 #[derive(Clone, Debug, Default)]
-pub struct AtomicCounter(Arc<AtomicU64>);
+pub struct AtomicCounter(Arc<Striped<AtomicU64>>);
 
 impl AtomicCounter {
     /// Adds `n`.
     pub fn add(&self, n: u64) {
-        self.0.fetch_add(n, Ordering::Relaxed);
+        self.0.local(AtomicU64::default).fetch_add(n, Ordering::Relaxed);
     }
 }
 
@@ -32,7 +33,7 @@ impl TypedMetric for AtomicCounter {
 
 impl EncodeMetric for AtomicCounter {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        encoder.encode_gauge(&self.0.load(Ordering::Relaxed))
+        encoder.encode_gauge(&total(self.0.all()))
     }
     fn metric_type(&self) -> MetricType {
         Self::TYPE
@@ -70,6 +71,12 @@ pub struct AtomicHistogram(Arc<Buckets>);
 #[derive(Debug)]
 struct Buckets {
     bounds: Arc<[f64]>,
+    stripes: Striped<Observed>,
+}
+
+#[derive(Debug)]
+struct Observed {
+    /// One for each bound, and one for all above.
     counts: Box<[AtomicU64]>,
     /// Thousandths, so that the sum can be an integer.
     sum_milli: AtomicU64,
@@ -77,8 +84,7 @@ struct Buckets {
 
 impl AtomicHistogram {
     fn new(bounds: Arc<[f64]>) -> Self {
-        let counts = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
-        Self(Arc::new(Buckets { bounds, counts, sum_milli: AtomicU64::new(0) }))
+        Self(Arc::new(Buckets { bounds, stripes: Striped::default() }))
     }
 
     /// Records a duration, in milliseconds.
@@ -102,11 +108,17 @@ impl AtomicHistogram {
     fn observe_milli(&self, milli: u64) {
         let value = lossy(milli) / 1000.0;
         let bucket = self.0.bounds.partition_point(|bound| *bound < value);
-        if let Some(count) = self.0.counts.get(bucket) {
-            count.fetch_add(1, Ordering::Relaxed);
-        }
-        self.0.sum_milli.fetch_add(milli, Ordering::Relaxed);
+        let observed = self.0.stripes.local(|| Observed {
+            counts: (0..=self.0.bounds.len()).map(|_| AtomicU64::new(0)).collect(),
+            sum_milli: AtomicU64::new(0),
+        });
+        observed.counts[bucket].fetch_add(1, Ordering::Relaxed);
+        observed.sum_milli.fetch_add(milli, Ordering::Relaxed);
     }
+}
+
+fn total<'a>(stripes: impl Iterator<Item = &'a AtomicU64>) -> u64 {
+    stripes.fold(0, |sum, stripe| sum.wrapping_add(stripe.load(Ordering::Relaxed)))
 }
 
 /// Counts beyond 2^53 lose their last digits, which do not matter.
@@ -121,11 +133,13 @@ impl TypedMetric for AtomicHistogram {
 
 impl EncodeMetric for AtomicHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let counts = self.0.counts.iter().map(|count| count.load(Ordering::Relaxed));
+        let stripes = || self.0.stripes.all();
+        let counts =
+            (0..=self.0.bounds.len()).map(|bucket| total(stripes().map(|it| &it.counts[bucket])));
         let bounds = self.0.bounds.iter().copied().chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
         let count = buckets.iter().map(|(_, n)| n).sum();
-        let sum = lossy(self.0.sum_milli.load(Ordering::Relaxed)) / 1000.0;
+        let sum = lossy(total(stripes().map(|it| &it.sum_milli))) / 1000.0;
         encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
     }
     fn metric_type(&self) -> MetricType {
