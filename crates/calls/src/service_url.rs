@@ -12,7 +12,7 @@ use std::{fmt, time::Duration};
 /// The maximum size of a response body.
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The URL of a service. Unlike a [`Base`] it may have a login and a query. Neither is displayed.
+/// The URL of a service. Unlike a [`Base`] it may have a query. Neither that nor a login is displayed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ServiceUrl {
     text: String,

@@ -293,8 +293,7 @@ impl Node {
         settings: AppSettings,
         when_taken: WhenTaken,
     ) -> Result<Arc<Sidecar>, Failure> {
-        let warnings = settings::secrets::warnings(&self.environment, &settings);
-        self.notice(warnings.into_iter().map(Notice::plain));
+        self.notice(check::token_findings(&self.environment, &settings).iter().map(Notice::from));
         let sidecar = Sidecar::start(self, settings, when_taken).await?;
         self.sidecars().push(Arc::clone(&sidecar));
         self.merge_endpoints();

@@ -24,14 +24,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{Arc, Weak},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 use tokio::sync::Notify;
 
 /// For how long the files must be at rest before they are read.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// After this long they are read even so: a file that keeps changing must not hold up the others.
+/// After this long they are read even so. A pause of the writer that is as long as the reading is then enough.
 const RESTLESS_FOR: Duration = Duration::from_secs(2);
 
 /// For how long a file that has been emptied keeps its resources. `command > file` empties it long before it writes.
@@ -105,7 +105,8 @@ async fn read_at_rest(
 ) -> Option<(Arc<Node>, FilesVersion)> {
     let paths: Vec<PathBuf> = paths(known).into_iter().collect();
     let began = world.mono();
-    let mut unfinished_since = None;
+    // How long the files may stay unfinished in the way that they are, and since when they are so.
+    let mut waiting = (Duration::ZERO, began);
     loop {
         let before = FilesVersion::of(&paths);
         world.sleep(DEBOUNCE).await;
@@ -117,24 +118,28 @@ async fn read_at_rest(
         node.resources.clear();
         let loses_guard = |known: &Applied| {
             let loaded = node.resources.read(&known.sidecar.settings().resources);
-            // Files with errors change nothing.
-            loaded.check().is_ok() && !lost_guards(&known.loaded, &loaded).is_empty()
+            // Files that are refused change nothing.
+            let is_applicable = loaded.check().is_ok() && refuse_losses(known, &loaded).is_ok();
+            is_applicable && !vanished_guards(&known.loaded, &loaded).is_empty()
         };
-        let patience = if has_emptied_file(known) {
+        let patience = if has_emptied_file(known, world) {
             EMPTIED_FOR
         } else if known.iter().any(loses_guard) {
             GUARD_MISSING_FOR
         } else {
             Duration::ZERO
         };
-        if world.mono().since(*unfinished_since.get_or_insert(world.mono())) >= patience {
+        if patience != waiting.0 {
+            waiting = (patience, world.mono());
+        }
+        if world.mono().since(waiting.1) >= patience {
             return Some((node, version));
         }
     }
 }
 
 /// The documents of `old` with a guard that `new` lacks. Without a guard something is open, rather than missing.
-fn lost_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Resource> {
+fn vanished_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Resource> {
     /// The name of an access policy, or that of a route with each of its guarded paths.
     fn guards(resource: &Resource) -> Vec<(&str, &str)> {
         let name = resource.head().name.as_str();
@@ -156,28 +161,36 @@ fn lost_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Resource> {
 }
 
 /// Refuses files that are valid, and look like a deployment that has failed or is not finished.
-fn refuse_losses(known: & Applied, loaded: &Loaded) -> Result<(), Failure> {
+fn refuse_losses(known: &Applied, loaded: &Loaded) -> Result<(), Failure> {
     // A file is often away for a moment during a deployment. Writes must not go to another store meanwhile.
     if let Some(name) = loaded.component_names(true).find(|name| known.declared.contains(*name)) {
         let what = format!("the component {name} would be replaced by the default one");
         let help = "put its file back, or restart the runtime to use the default components";
         return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
     }
-    let is_emptied = |guard: &&Resource| {
-        std::fs::read(&guard.origin.file).is_ok_and(|bytes| bytes.trim_ascii().is_empty())
-    };
-    if let Some(guard) = lost_guards(&known.loaded, loaded).into_iter().find(is_emptied) {
-        let what = format!("the file is empty, and had the protection {}", guard.head().name);
+    // A template that fails may leave comments and `---`.
+    let files: BTreeSet<_> =
+        loaded.resources.iter().map(|resource| &resource.origin.file).collect();
+    let is_emptied =
+        |guard: &&Resource| !files.contains(&guard.origin.file) && guard.origin.file.exists();
+    if let Some(guard) = vanished_guards(&known.loaded, loaded).into_iter().find(is_emptied) {
+        let what =
+            format!("the file has no resource left, and had the protection {}", guard.head().name);
         let failure = Failure::new("OUTR-0158", Exit::Usage, what).at(guard.origin.file.display());
         return Err(failure.help("write it again, or delete it to remove the protection"));
     }
     Ok(())
 }
 
-fn has_emptied_file(known: &[Applied]) -> bool {
+/// Whether a file with resources in force has been emptied just now. One that stays empty must not delay every later reload.
+fn has_emptied_file(known: &[Applied], world: &dyn World) -> bool {
     let resources = known.iter().flat_map(|it| &it.loaded.resources);
     let files: BTreeSet<_> = resources.map(|it| &it.origin.file).collect();
-    files.into_iter().any(|file| file.metadata().is_ok_and(|it| it.len() == 0))
+    let now = UNIX_EPOCH + Duration::from_millis(world.wall().0);
+    let is_recent = |modified| now.duration_since(modified).unwrap_or_default() < EMPTIED_FOR;
+    files.into_iter().any(|file| {
+        file.metadata().is_ok_and(|it| it.len() == 0 && it.modified().is_ok_and(is_recent))
+    })
 }
 
 fn snapshot(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {

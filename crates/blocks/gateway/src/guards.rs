@@ -11,10 +11,9 @@ use outrigger_resources::{
     gateway::{GatewayResource, Match, PathMatch, Route, Rule, Spec},
     spellings::is_slip,
 };
-use probe::{Probe, sample_path};
+use probe::Probe;
 use std::collections::{BTreeMap, BTreeSet};
 
-const BAD_ROUTE: &str = "OUTR-0156";
 const NOT_IN_FORCE: &str = "OUTR-0159";
 
 /// A rule with the document that it is in.
@@ -47,8 +46,8 @@ struct Audit<'a> {
     /// The names of the `Gateway` documents of other gateways.
     other_gateways: BTreeSet<&'a str>,
     sites: Vec<&'a Site>,
-    /// The indexes of the sites that serve each rule.
-    sites_of_rule: BTreeMap<&'a Origin, BTreeSet<usize>>,
+    /// The sites, by their indexes, and the host patterns at which each rule is served.
+    places_of_rule: BTreeMap<&'a Origin, BTreeSet<(usize, &'a str)>>,
     /// The sites and host patterns through which each backend is reached.
     ways_to_backend: BTreeMap<&'a str, BTreeSet<(usize, &'a str)>>,
     /// The backends and path prefixes of the open rules, by [`placement`].
@@ -114,7 +113,7 @@ impl<'a> Audit<'a> {
                 .map(|it| &*it.head.name)
                 .collect(),
             sites: table.ports.values().flat_map(BTreeMap::values).map(|site| &**site).collect(),
-            sites_of_rule: BTreeMap::new(),
+            places_of_rule: BTreeMap::new(),
             ways_to_backend: BTreeMap::new(),
             open_prefixes: BTreeMap::new(),
             rewrites: BTreeMap::new(),
@@ -122,7 +121,7 @@ impl<'a> Audit<'a> {
         for (index, site) in audit.sites.iter().enumerate() {
             for (host, paths) in &site.hosts.0 {
                 for rule in paths.all.iter().map(|entry| &entry.rule.spec) {
-                    audit.sites_of_rule.entry(&rule.origin).or_default().insert(index);
+                    audit.places_of_rule.entry(&rule.origin).or_default().insert((index, host));
                     for backend in backends(rule) {
                         audit.ways_to_backend.entry(backend).or_default().insert((index, host));
                     }
@@ -158,7 +157,7 @@ impl<'a> Audit<'a> {
     }
 
     /// `filters: []` is what a template leaves of a policy that it has not filled in. It is also how some write an open rule, so
-    /// it counts only beside an unused policy, or on a path that an open rule covers anyway.
+    /// it is an error only beside an unused policy, and a warning on a path that an open rule covers anyway.
     fn lost_filter(&self, written: Written<'_>) -> Option<Issue> {
         let rule = written.rule;
         if !rule.filters.is_empty_list || self.restricting.is_empty() {
@@ -167,9 +166,10 @@ impl<'a> Audit<'a> {
         let used: BTreeSet<_> =
             self.rules.values().filter_map(|other| self.guard_of(other.rule)).collect();
         let is_covered = rule.matches.iter().any(|one| self.is_below_open_rule(written, one));
-        (used.len() < self.restricting.len() || is_covered).then(|| Issue {
-            severity: Severity::Error,
-            code: BAD_ROUTE,
+        let has_unused_policy = used.len() < self.restricting.len();
+        (has_unused_policy || is_covered).then(|| Issue {
+            severity: if has_unused_policy { Severity::Error } else { Severity::Warning },
+            code: NOT_IN_FORCE,
             origin: rule.origin.clone(),
             message: "the filters of this rule are empty, so no policy guards it".to_owned(),
             remedy: "Name its RoutePolicy in an ExtensionRef filter, or remove filters if the rule is meant to be open.".to_owned(),
@@ -191,7 +191,7 @@ impl<'a> Audit<'a> {
 
     fn unattached(&self, Written { document, route, rule }: Written<'_>) -> Option<Issue> {
         let policy = self.guard_of(rule)?;
-        if self.sites_of_rule.contains_key(&rule.origin) || self.is_of_other_gateway(route) {
+        if self.places_of_rule.contains_key(&rule.origin) || self.is_of_other_gateway(route) {
             return None;
         }
         let name = &document.head.name;
@@ -219,14 +219,15 @@ impl<'a> Audit<'a> {
         let mut found = Vec::new();
         for one in matches {
             for backend in backends(guarded.rule) {
-                for request in self.requests(guarded, one, backend) {
-                    for (site, host) in self.ways_to_backend.get(backend).into_iter().flatten() {
-                        let Some(winner) = request.winner(self.sites[*site], host) else {
-                            continue;
-                        };
+                let rewrites = self.rewrites.get(backend).into_iter().flatten().copied();
+                for probe in Probe::all(guarded, one, rewrites) {
+                    for place @ (site, host) in
+                        self.ways_to_backend.get(backend).into_iter().flatten()
+                    {
+                        let Some(winner) = probe.winner(self.sites[*site], host) else { continue };
                         found.extend(
-                            self.severity(&request, winner, *site)
-                                .map(|severity| (severity, request.shown(), winner)),
+                            self.severity(&probe, winner, *place)
+                                .map(|severity| (severity, probe.shown(), winner)),
                         );
                     }
                 }
@@ -249,41 +250,19 @@ impl<'a> Audit<'a> {
         })
     }
 
-    /// The requests that would reach `backend` with a path that `one` guards: directly, and through each rewrite of an open rule.
-    fn requests<'r>(
-        &'r self,
-        guarded: Written<'r>,
-        one: &'r Match,
-        backend: &str,
-    ) -> Vec<Probe<'r>> {
-        let is_served = self.sites_of_rule.contains_key(&guarded.rule.origin);
-        let Some(path) = sample_path(one, is_served) else { return Vec::new() };
-        let mut requests = Vec::new();
-        // An open rule that rewrites into the guarded path itself is an exception that somebody has made.
-        for (from, to) in self.rewrites.get(backend).into_iter().flatten() {
-            let is_above = one
-                .path
-                .trim_end_matches('/')
-                .strip_prefix(to)
-                .is_some_and(|rest| rest.starts_with('/'));
-            if is_above && guarded.rule.filters.path.is_none() {
-                requests.push(Probe {
-                    guarded,
-                    one,
-                    path: path.replacen(to, from, 1),
-                    rewritten: Some((from, to)),
-                });
-            }
-        }
-        requests.push(Probe { guarded, one, path, rewritten: None });
-        requests
-    }
-
-    /// How grave it is that `winner` gets `request` at a site; `None` if that is in order.
-    fn severity(&self, request: &Probe<'_>, winner: &Entry, site: usize) -> Option<Severity> {
+    /// How grave it is that `winner` gets `probe` at this site and host; `None` if that is in order.
+    fn severity(
+        &self,
+        probe: &Probe<'_>,
+        winner: &Entry,
+        place: (usize, &str),
+    ) -> Option<Severity> {
         let other = *self.rules.get(&winner.rule.spec.origin)?;
-        let whereabouts = self.whereabouts(request, other.route, site);
-        if !request.gets_past_guard(winner, whereabouts == Whereabouts::Here) {
+        if other.rule.filters.policy == probe.guarded.rule.filters.policy {
+            return None;
+        }
+        let whereabouts = self.whereabouts(probe, other.route, place);
+        if !probe.gets_past_guard(winner, whereabouts == Whereabouts::Here) {
             return None;
         }
         match whereabouts {
@@ -301,17 +280,22 @@ impl<'a> Audit<'a> {
         &self,
         &Probe { guarded, one, .. }: &Probe<'_>,
         winner: &Route,
-        site: usize,
+        place: (usize, &str),
     ) -> Whereabouts {
-        // A guard with an open rule above it is where it belongs.
-        let is_at_home = self.is_below_open_rule(guarded, one);
-        match self.sites_of_rule.get(&guarded.rule.origin) {
-            None if is_at_home || self.is_for_other_gateway(guarded) => Whereabouts::OtherGateway,
-            None => Whereabouts::Astray,
-            Some(sites) if !sites.contains(&site) => Whereabouts::OtherFront,
-            Some(_) if guarded.route.hostnames == winner.hostnames => Whereabouts::Here,
-            Some(_) if !is_at_home && mean_same_hosts(guarded.route, winner) => Whereabouts::Astray,
-            Some(_) => Whereabouts::OtherFront,
+        // If an open rule is placed just as the guard is, that placement is no slip.
+        let is_placed_on_purpose = self.is_below_open_rule(guarded, one);
+        let Some(places) = self.places_of_rule.get(&guarded.rule.origin) else {
+            let is_elsewhere = is_placed_on_purpose || self.is_for_other_gateway(guarded);
+            return if is_elsewhere { Whereabouts::OtherGateway } else { Whereabouts::Astray };
+        };
+        let shares_listener = places.iter().any(|(site, _)| *site == place.0);
+        if places.contains(&place) {
+            Whereabouts::Here
+        } else if shares_listener && !is_placed_on_purpose && mean_same_hosts(guarded.route, winner)
+        {
+            Whereabouts::Astray
+        } else {
+            Whereabouts::OtherFront
         }
     }
 
@@ -328,14 +312,8 @@ impl<'a> Audit<'a> {
 
 /// Whether two routes were meant for the same hosts: one has forgotten its host names, or mistyped one.
 fn mean_same_hosts(one: &Route, other: &Route) -> bool {
-    fn without_ending(name: &str) -> &str {
-        name.rsplit_once('.').map_or(name, |(start, _)| start)
-    }
     let is_alike = |name: &String| {
-        other
-            .hostnames
-            .iter()
-            .any(|other| is_slip(name, other) || without_ending(name) == without_ending(other))
+        !other.hostnames.contains(name) && other.hostnames.iter().any(|other| is_slip(name, other))
     };
     one.hostnames.is_empty() || other.hostnames.is_empty() || one.hostnames.iter().any(is_alike)
 }

@@ -180,7 +180,7 @@ impl Encryption {
 }
 
 /// The Base64 text and the key name of a value of the encrypted form. No JSON text has that form.
-fn split(data: &[u8]) -> Option<(&[u8], &str)> {
+pub(crate) fn split(data: &[u8]) -> Option<(&[u8], &str)> {
     let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
     let (text, rest) = data.split_at(data.iter().position(|byte| !is_base64(byte))?);
     let name =

@@ -110,16 +110,28 @@ impl EncryptionMark {
     /// Sets the mark or looks for it, and remembers the result.
     async fn visit(&self, deadline: Deadline) -> Result<(), ApplyError> {
         let writes = match (&self.encryption.primary, &self.encryption.secondary) {
-            (Some(_), _) => self.set(deadline).await,
+            (Some(_), _) => self.set(self.halved(deadline)).await,
             // This is how encryption is switched on and off, while other runtimes may have a primary key.
             (None, Some(_)) => Some(Writes::Allowed),
             (None, None) => Some(self.look(deadline).await?),
         };
         if let Some(writes) = writes {
-            self.is_refused.store(writes == Writes::Refused, Ordering::Release);
+            let is_refused = writes == Writes::Refused;
+            let was_refused = self.is_refused.swap(is_refused, Ordering::AcqRel);
+            if is_refused && !was_refused {
+                tracing::error!(
+                    key = self.key,
+                    "a state store is encrypted, and its component has no keys"
+                );
+            }
             self.extend_validity();
         }
         Ok(())
+    }
+
+    /// Leaves the write half of its time, in case setting the mark hangs.
+    fn halved(&self, deadline: Deadline) -> Deadline {
+        Deadline::after(&*self.world, deadline.remaining(self.world.mono()) / 2)
     }
 
     fn has_been_seen(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Reads the files of a system without starting it, and without connecting to anything.
 //!
-//! [`check`] finds all that a start would find in the files. A running node needs only the part that no single app can see, and
+//! [`check`] finds what shows without building the components. A running node needs only the part that no single app can see, and
 //! repeats that at each reload (`running.rs`).
 
 mod components;
@@ -17,7 +17,7 @@ use crate::{
 use futures_util::FutureExt;
 use outrigger_command::Environment;
 use outrigger_resources::{
-    Body, Configuration, Issue, Resource, Settings, Severity,
+    Body, Configuration, Issue, Origin, Resource, Settings, Severity,
     system::{self, App, AppGroup, ComponentSource, Extent, InForce, System},
 };
 use outrigger_secrets::{Metadata, Secret};
@@ -31,7 +31,7 @@ use std::{
 };
 
 /// The id that a gateway has unless it is given another.
-const GATEWAY_ID: &str = "gateway";
+pub const GATEWAY_ID: &str = "gateway";
 /// The code of a reference to a variable that is not set.
 pub(crate) const VARIABLE_NOT_SET: &str = "OUTR-0127";
 
@@ -84,6 +84,7 @@ pub fn check(subject: &Subject, environment: &Environment, context: &MiddlewareC
         );
     }
     findings.extend(files.groups.iter().flat_map(|group| route_findings(group, context)));
+    findings.extend(subject.apps.iter().flat_map(|app| token_findings(environment, app)));
     system::sort(&mut findings);
     let mut in_force: Vec<_> = subject
         .apps
@@ -93,6 +94,20 @@ pub fn check(subject: &Subject, environment: &Environment, context: &MiddlewareC
         .collect();
     in_force.splice(..0, system.in_force());
     Checked { documents: documents.len(), findings, in_force }
+}
+
+/// The variables that look as if they gave `app` a token, and do not.
+pub(crate) fn token_findings(environment: &Environment, app: &AppSettings) -> Vec<Issue> {
+    let issue = |message| Issue {
+        severity: Severity::Warning,
+        code: "OUTR-0002",
+        origin: Origin::file(Path::new(
+            format!("the environment of the app {}", app.id).trim_end(),
+        )),
+        message,
+        remedy: "Correct the variable, or remove it.".to_owned(),
+    };
+    crate::settings::secrets::warnings(environment, app).into_iter().map(issue).collect()
 }
 
 /// Which tokens the runtime of `app` would ask for, if it were started in this environment.
@@ -211,7 +226,8 @@ fn subfolders(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
         entry.file_type().is_ok_and(|it| it.is_dir())
             && !entry.file_name().as_encoded_bytes().starts_with(b".")
     };
-    entries.filter(is_visible_folder).map(|entry| entry.path()).take(SUBFOLDERS_MAX)
+    let sorted: BTreeSet<_> = entries.filter(is_visible_folder).map(|entry| entry.path()).collect();
+    sorted.into_iter().take(SUBFOLDERS_MAX)
 }
 
 impl<'a> Group<'a> {

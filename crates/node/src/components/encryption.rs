@@ -68,8 +68,10 @@ impl Builder<'_> {
                 return Err(keys_missing(component));
             }
             // A store that is down does not stop the start. Each write asks it again, until it responds.
-            drop(mark.before_write(Deadline::after(&*self.node.world, MARK_TIMEOUT)).await);
-            if mark.refuses_writes() {
+            let looked = mark.before_write(Deadline::after(&*self.node.world, MARK_TIMEOUT)).await;
+            // A reload gives up the last key only when the store has said that it needs none.
+            let had_key = before.is_some_and(|before| before.encryption.secondary.is_some());
+            if mark.refuses_writes() || had_key && looked.is_err() {
                 return Err(keys_missing(component));
             }
         }

@@ -2,7 +2,7 @@
 
 use super::{Builder, backend::Backend};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_resources::{Component, Settings, ValueSource};
+use outrigger_resources::{Component, Issue, Settings, ValueSource};
 use outrigger_shards::{ShardSettings, Sharded, ShardedComponent, Strategy};
 use outrigger_state::{AnyStore, ExternalStore, KeyPrefix, Store, api::StateComponent};
 use std::sync::Arc;
@@ -68,6 +68,27 @@ fn pins(text: &str, shards: &[&str]) -> Option<Vec<(String, String)>> {
     Some(pins)
 }
 
+/// Checks the form of the settings `shards` and `pins`, which needs no store, and returns the pins.
+///
+/// Any text can name an embedded shard, so a slip becomes a part of the name. Keys may be stored under such a name, which is
+/// why the slip is never read as what was meant, and why the name stays valid with a weight after it.
+pub(crate) fn read_pins(settings: &Settings<'_>) -> Result<Vec<(String, String)>, Issue> {
+    let shards = settings.required("shards")?;
+    if let Some(item) = items(shards).find(|item| has_malformed_weight(item)) {
+        let why = format!(
+            "{item} is not NAME or NAME:WEIGHT with a whole number, as in embedded:a:25, embedded:b:75. If the store has been used with this entry, its keys are in a shard of that whole name: write {item}:1 to keep them"
+        );
+        return Err(settings.unusable("shards", &why));
+    }
+    let names: Vec<&str> = items(shards).map(|item| name_and_weight(item).0).collect();
+    pins(settings.text("pins").unwrap_or_default(), &names).ok_or_else(|| {
+        settings.malformed(
+            "pins",
+            "a list of SHARD_KEY=SHARD and PREFIX*=SHARD with commas between, each with one shard of the setting shards; the shard key of cart:{ada} is ada",
+        )
+    })
+}
+
 /// The shards that a component names in its file.
 pub(crate) fn shards_of(component: &Component) -> Vec<String> {
     match component.entry("shards").filter(|_| is_sharded(component)).map(|entry| &entry.value) {
@@ -86,9 +107,10 @@ impl Builder<'_> {
         settings: &Settings<'_>,
         prefix: String,
     ) -> Result<Arc<dyn ExternalStore>, Failure> {
+        let pins = read_pins(settings)?;
         let mut stores = Vec::<(String, u32, AnyStore)>::new();
         for item in items(settings.required("shards")?) {
-            self.check_shard_item(item, settings)?;
+            self.note_joined_shards(item);
             let (shard, weight) = name_and_weight(item);
             let store = self
                 .shard(shard)
@@ -114,13 +136,6 @@ impl Builder<'_> {
                 Some("range") => Strategy::Range,
                 Some(_) => return Err(settings.malformed("strategy", "hash or range").into()),
             };
-        let names: Vec<&str> = stores.iter().map(|(shard, ..)| shard.as_str()).collect();
-        let pins = pins(settings.text("pins").unwrap_or_default(), &names).ok_or_else(|| {
-            settings.malformed(
-                "pins",
-                "a list of SHARD_KEY=SHARD and PREFIX*=SHARD with commas between, each with one shard of the setting shards; the shard key of cart:{ada} is ada",
-            )
-        })?;
         for (shard, ..) in &stores {
             self.built.remove(shard);
             self.built
@@ -142,19 +157,10 @@ impl Builder<'_> {
         Ok(store)
     }
 
-    /// Any text can name an embedded shard, so a slip becomes a part of the name. Keys may be stored under such a name, which is
-    /// why the slip is never read as what was meant, and why the name stays valid with a weight after it.
-    fn check_shard_item(&mut self, item: &str, settings: &Settings<'_>) -> Result<(), Failure> {
-        if has_malformed_weight(item) {
-            let why = format!(
-                "{item} is not NAME or NAME:WEIGHT with a whole number, as in embedded:a:25, embedded:b:75. If the store has been used with this entry, its keys are in a shard of that whole name: write {item}:1 to keep them"
-            );
-            return Err(settings.unusable("shards", &why).into());
-        }
+    fn note_joined_shards(&mut self, item: &str) {
         if item.matches(EMBEDDED).count() > 1 {
             self.notices.push(format!("{item} is one shard: only commas separate shards"));
         }
-        Ok(())
     }
 
     /// A move must not take lasting keys to a shard that is only in memory.

@@ -8,7 +8,7 @@ use outrigger_command::{
     output::{self, Column, OutputArgs, OutputFormat},
 };
 use outrigger_node::{
-    check::{Checked, Subject, check},
+    check::{Checked, GATEWAY_ID, Subject, check},
     find_resources,
     settings::{Layers, app::AppSettings, flags::Flags},
 };
@@ -128,6 +128,8 @@ impl SystemArgs {
         let mut app = AppSettings::read(layers, "app", false)?;
         if !layers.is_set("app.id") {
             app.id.clear();
+        } else if app.id == GATEWAY_ID || layers.is_set("gateway.listen") {
+            app = AppSettings::of_gateway(layers)?;
         }
         app.resources.extend(paths);
         find_resources(&mut app, Path::new(""));

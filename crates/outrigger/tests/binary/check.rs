@@ -47,10 +47,13 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
         ("  hostnames: [shop.example]\n", ""),
         ("/admin", "/admin/:id"),
         ("/admin", "/"),
-        ("shop.example", "shop.org"),
+        (
+            "filters: [",
+            "filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: /internal}}}, ",
+        ),
         (
             "shop.example]\n  rules:\n  - matches: [{path: {value: /admin",
-            "shop.org]\n  rules:\n  - matches: [{path: {type: RegularExpression, value: '/a-b/[0-9]+'",
+            "shop.exampel]\n  rules:\n  - matches: [{path: {type: RegularExpression, value: '/a-b/[0-9]+/c'",
         ),
         (
             "  rules:",
@@ -178,6 +181,6 @@ fn each_app_is_reloaded_or_refused_for_its_own_files() {
     running.until("names the app biling");
     sandbox.file("shop/a.yaml", &policy("new", "shop"));
     running.until("policy new added");
-    sandbox.file("billing/a.yaml", "\n");
-    running.until("the file is empty, and had the protection a");
+    sandbox.file("billing/a.yaml", "---\n# a template\n");
+    running.until("no resource left, and had the protection a");
 }

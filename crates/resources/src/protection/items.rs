@@ -145,7 +145,7 @@ fn path_expression(text: &str) -> Result<(), NeverMatches> {
         Err(NeverMatches::Parameter)
     } else if text.ends_with("/*") || text.ends_with("/**") || text.contains("/*/") {
         Err(NeverMatches::GlobInExpression)
-    } else if text.starts_with('^') && !text.contains(['$', '*', '+']) {
+    } else if text.starts_with('^') && !text.contains(['$', '*', '+', '[', '{', '(']) {
         Err(NeverMatches::PrefixInExpression)
     } else {
         Ok(())

@@ -174,8 +174,6 @@ fn finish(report: &mut Report, mut fields: Fields<'_>) {
         key.contains(|c: char| c.is_ascii_uppercase())
             && key.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
     };
-    // Without its token, an API would be open.
-    let is_token = |key: &str| crate::is_runtime_secret(key) && key.ends_with("TOKEN");
     let is_like_env = |key: &str| key.starts_with("env") || spellings::is_slip(key, "env");
     while let Some((key, position)) = fields.take_unread(|key| variable(key) || is_like_env(key)) {
         let message = format!("{} is not known and has no effect", fields.path_of(key));
@@ -252,9 +250,34 @@ fn read_shared(
     fields.choice(report, "daprdLogDestination", &DESTINATIONS);
     Shared {
         settings,
-        env: fields.text_map(report, "env").unwrap_or_default(),
+        env: read_env(report, fields),
         app_log: fields.choice(report, "appLogDestination", &DESTINATIONS),
     }
+}
+
+/// Whether the variable `name` is a token without which an API is open.
+fn is_token(name: &str) -> bool {
+    crate::is_runtime_secret(name) && name.ends_with("TOKEN") && !name.contains("JOIN")
+}
+
+fn read_env(report: &mut Report, fields: &mut Fields<'_>) -> BTreeMap<String, String> {
+    let env = fields.text_map(report, "env").unwrap_or_default();
+    for (name, position) in
+        fields.key_positions("env").into_iter().filter(|(name, _)| is_token(name))
+    {
+        let message = match env.get(name).map(|value| value.trim()) {
+            Some("") => format!("{name} is empty, so no token would be asked for"),
+            Some(value) if value.starts_with("${") => format!(
+                "{name} is not filled in here, so the placeholder itself would be the token"
+            ),
+            _ => continue,
+        };
+        let issue = Issue::error(codes::PROTECTION_VOID, report.origin(position), message);
+        report.push(issue.remedy(
+            "Write the token, or remove this line and set the variable where you start Outrigger.",
+        ));
+    }
+    env
 }
 
 fn read_settings(report: &mut Report, fields: &mut Fields<'_>, rows: &[Row]) -> SettingValues {

@@ -17,6 +17,15 @@ use std::collections::{BTreeMap, BTreeSet};
 const DEFINED_ELSEWHERE: &str = "outrigger.dev/defined-elsewhere";
 /// The secret store that Dapr has on Kubernetes without a component. Configurations restrict it wherever they run.
 const IMPLICIT_SECRET_STORE: &str = "kubernetes";
+/// The keys that have several names together, besides the deny lists.
+const LIST_KEYS: [&str; 6] = [
+    "scopes",
+    "targets.apps",
+    "publishingScopes",
+    "subscriptionScopes",
+    "allowedTopics",
+    "streams",
+];
 
 pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
     let shared = Shared::of(system);
@@ -187,6 +196,9 @@ impl<'a> Lookup<'a> {
                 if configuration.access_control.default_action != Some(crate::Action::Allow) =>
             {
                 issue.severity = issue.severity.min(Severity::Warning);
+            }
+            Noun::Namespace | Noun::TrustDomain => {
+                issue.severity = issue.severity.max(Severity::Warning)
             }
             _ => {}
         }
@@ -401,7 +413,7 @@ impl Resource {
 fn is_listed(head: &Head, mention: &Mention, name: &str) -> bool {
     // Each policy of an access list has a namespace and a trust domain of its own.
     let is_list = !matches!(mention.noun, Noun::Namespace | Noun::TrustDomain)
-        && (mention.denies || mention.key == "scopes");
+        && (mention.denies || LIST_KEYS.contains(&mention.key));
     is_list
         && head.mentions.0.iter().any(|other| {
             other.key == mention.key && other.noun == mention.noun && other.name == name

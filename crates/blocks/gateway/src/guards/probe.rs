@@ -6,42 +6,103 @@ use crate::{
     table::Site,
 };
 use http::{HeaderMap, Method};
-use outrigger_resources::gateway::{Match, PathMatch};
+use outrigger_resources::gateway::{Match, PathMatch, Rule};
 use regex::Regex;
+use std::collections::BTreeSet;
+
+/// What is appended to a prefix, to stand for any path below it.
+const ANY_PATH: &str = "/any-path";
 
 pub(super) struct Probe<'a> {
     pub(super) guarded: Written<'a>,
-    /// The match of that rule whose path the backend would get.
+    /// The match of that rule that it is made from.
     pub(super) one: &'a Match,
+    method: Method,
     /// The path that the client sends.
-    pub(super) path: String,
-    /// The prefix of that path and its replacement, if it counts on a rewrite.
-    pub(super) rewritten: Option<(&'a str, &'a str)>,
+    path: String,
+    /// The guarded path that the backend is to get.
+    target: String,
+    /// Whether the path is only near to those of a regular expression, so that the guard would not match it either.
+    is_guess: bool,
 }
 
-/// A path that `one` matches. If its rule is not served at all, a path nearby tells as much.
-pub(super) fn sample_path(one: &Match, is_served: bool) -> Option<String> {
+/// The start that all paths of a match have, without a final slash.
+fn start_of(one: &Match) -> &str {
+    let is_special = |c| one.kind == PathMatch::Regex && r"\.[(*+?{|$".contains(c);
+    one.path
+        .trim_start_matches('^')
+        .split(is_special)
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches('/')
+}
+
+/// A path that `one` matches, if one can be guessed.
+fn sample_path(one: &Match) -> Option<String> {
+    let start = start_of(one);
     match one.kind {
         PathMatch::Exact => Some(one.path.clone()),
-        PathMatch::Prefix => Some(format!("{}/any-path", one.path.trim_end_matches('/'))),
+        PathMatch::Prefix => Some(format!("{start}{ANY_PATH}")),
         PathMatch::Regex => {
-            let literal =
-                one.path.trim_start_matches('^').split(|c| r"\.[(*+?{|$".contains(c)).next()?;
             let expression = Regex::new(&format!("^(?:{})$", one.path)).ok()?;
-            let mut guesses =
-                ["any-path", "/any-path", "1", ""].into_iter().map(|end| format!("{literal}{end}"));
-            guesses.find(|path| !is_served || expression.is_match(path))
+            [ANY_PATH, "/1", ""]
+                .into_iter()
+                .map(|end| format!("{start}{end}"))
+                .find(|path| expression.is_match(path))
         }
     }
 }
 
-impl Probe<'_> {
+/// What the backend of `rule` gets for `path`, which fits `one` of its matches.
+fn sent(rule: &Rule, one: &Match, path: &str) -> String {
+    match &rule.filters.path {
+        Some(new) if new.replaces_prefix => {
+            path.replacen(start_of(one), new.text.trim_end_matches('/'), 1)
+        }
+        Some(new) => new.text.clone(),
+        None => path.to_owned(),
+    }
+}
+
+impl<'a> Probe<'a> {
+    /// The requests that could bring the backend a path that `one` guards: by the guard's own path, by the backend's path, and
+    /// through each of the `rewrites` of a prefix that open rules have.
+    pub(super) fn all<'r>(
+        guarded: Written<'a>,
+        one: &'a Match,
+        rewrites: impl Iterator<Item = (&'r str, &'r str)>,
+    ) -> Vec<Self> {
+        let sample = sample_path(one);
+        let is_guess = sample.is_none();
+        let sample = sample.unwrap_or_else(|| format!("{}{ANY_PATH}", start_of(one)));
+        let target = sent(guarded.rule, one, &sample);
+        let mut paths = BTreeSet::from([sample, target.clone()]);
+        paths.extend(
+            rewrites.filter_map(|(from, to)| Some(format!("{from}{}", target.strip_prefix(to)?))),
+        );
+        let methods = one
+            .method
+            .and_then(|method| method.parse().ok())
+            .map_or(vec![Method::GET, Method::POST], |it| vec![it]);
+        let mut probes = Vec::new();
+        for path in paths {
+            for method in methods.iter().cloned() {
+                probes.push(Self {
+                    guarded,
+                    one,
+                    method,
+                    path: path.clone(),
+                    target: target.clone(),
+                    is_guess,
+                });
+            }
+        }
+        probes
+    }
+
     /// Its path for a message, without the part that is made up.
     pub(super) fn shown(&self) -> String {
-        match self.rewritten {
-            Some((from, to)) => self.one.path.replacen(to, from, 1),
-            None => self.one.path.clone(),
-        }
+        self.path.replace(ANY_PATH, "/...")
     }
 
     /// The entry that gets it, at a host of the pattern `host`.
@@ -55,7 +116,7 @@ impl Probe<'_> {
             host.to_owned()
         };
         let asked = Asked {
-            method: &self.one.method.and_then(|method| method.parse().ok()).unwrap_or(Method::POST),
+            method: &self.method,
             host: &host,
             path: path.as_str(),
             query: "",
@@ -71,20 +132,19 @@ impl Probe<'_> {
         let own = self.guarded.rule;
         let other = &winner.rule.spec;
         let has_backend = backends(other).any(|name| backends(own).any(|own| own == name));
-        if !has_backend || other.filters.policy == own.filters.policy {
+        if !has_backend
+            || sent(other, &winner.spec, &self.path) != self.target
+            || self.is_guess && at_same_host
+        {
             return false;
         }
-        if let Some((from, to)) = self.rewritten {
-            return winner.spec.path == from
-                && other
-                    .filters
-                    .path
-                    .as_ref()
-                    .is_some_and(|path| path.text.trim_end_matches('/') == to);
-        }
-        let is_wider = winner.spec.kind == PathMatch::Regex
-            || winner.spec.path.len() < self.one.path.trim_end_matches('/').len();
-        let is_equal = winner.spec.kind == self.one.kind && winner.spec.method == self.one.method;
-        other.filters.path == own.filters.path && (is_wider || is_equal && at_same_host)
+        // Both are compared by the paths that the backend gets.
+        let own_start = sent(own, self.one, start_of(self.one));
+        let other_start = sent(other, &winner.spec, start_of(&winner.spec));
+        let is_equal =
+            winner.spec == Match { path: start_of(self.one).to_owned(), ..self.one.clone() };
+        // An expression has precedence over every prefix.
+        let overrules = winner.spec.kind == PathMatch::Regex && self.path.ends_with(ANY_PATH);
+        other_start.len() < own_start.len() || at_same_host && (is_equal || overrules)
     }
 }

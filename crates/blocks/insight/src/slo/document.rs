@@ -3,7 +3,8 @@
 use outrigger_resources::spellings::nearest;
 use serde_json::Value;
 
-const TOP_KEYS: [&str; 5] = ["apiVersion", "kind", "metadata", "spec", "status"];
+const TOP_KEYS: [&str; 8] =
+    ["apiVersion", "kind", "metadata", "spec", "status", "description", "labels", "annotations"];
 /// Each field of an SLO, and where it belongs.
 const PLACES: [(&str, &str); 14] = [
     ("name", "metadata or spec.workflow"),

@@ -62,7 +62,8 @@ impl StateStore<'_> {
             let is_slip = if has_fence_form(value) {
                 !name.to_ascii_lowercase().starts_with(names::CLOUD_EVENT_METADATA)
             } else {
-                !self.passes_metadata_on() && resembles_fence_name(name)
+                let has_token = value.contains(|c: char| c.is_ascii_digit());
+                has_token && !self.passes_metadata_on() && resembles_fence_name(name)
             };
             return if is_slip { Err(misspelt(name, "ifFence")) } else { Ok(()) };
         }

@@ -1,25 +1,28 @@
 //! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
 
+mod faults;
+
+pub(super) use faults::{apply_class, item_error, read_class};
+
 use super::{
     CachedComponent, fences::MetadataFences, metadata::size, outbox::Outbox, pending::Pending,
     telemetry,
 };
 use crate::{
     AnyStore, ApplyError, CONTEXT, Change, Concurrency, Consistency, Delete, Encryption,
-    EncryptionError, EncryptionMark, GetError, IllegalKey, Item, KeyPrefix, Set, StoreStatus, Ttl,
-    api::codes, apply::Guard,
+    EncryptionError, EncryptionMark, Item, KeyPrefix, Set, Ttl, api::codes, apply::Guard,
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, StatusCode};
+use http::{HeaderMap, HeaderName};
 use outrigger_coordination::Fence;
 use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_keyspace::{Space, StoreFault, Write};
+use outrigger_keyspace::{Space, Write};
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_server::{
     Component, Components, Host,
     clock::lifetime,
     components,
-    errors::{Effect, Entry, Fault, malformed},
+    errors::{Entry, Fault, malformed},
     names,
     observation::{EdgeKind, Observation},
     policies::{ComponentPolicy, OpenAttempts, given_up},
@@ -28,13 +31,12 @@ use outrigger_server::{
 use outrigger_work::idempotency::Receipt;
 use std::{
     collections::BTreeMap,
-    fmt::{self, Display},
+    fmt,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
 };
-use tonic::Code;
 
 /// The capabilities of an embedded state store.
 pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
@@ -439,6 +441,15 @@ impl StateStore<'_> {
 
     pub(super) fn decrypt(&self, key: &str, stored: Option<Item>) -> Result<Option<Item>, Fault> {
         let StateComponent { name, encryption, .. } = &*self.component;
+        // Without keys, only the mark tells the ciphertext of an external store from an app's own bytes.
+        if self.mark.as_ref().is_some_and(|mark| mark.refuses_writes())
+            && stored.as_ref().is_some_and(|item| crate::encryption::split(&item.data).is_some())
+        {
+            let message = format!(
+                "could not get {key} from state store {name}: it is encrypted, and the component has no keys"
+            );
+            return Err(Fault::new(&codes::STATE_DECRYPT, message));
+        }
         stored.map(|item| encryption.decrypt(item)).transpose().map_err(|error| {
             let message = format!("could not get {key} from state store {name}: {error}");
             Fault::new(&codes::STATE_DECRYPT, message)
@@ -670,101 +681,6 @@ impl StateStore<'_> {
         let (prefix, name) = (&component.prefix, &component.name);
         prefix.strip(&host.app_id, &host.namespace, name, physical).unwrap_or(physical)
     }
-
-    pub(super) fn illegal_key(&self, key: &str, error: &IllegalKey) -> Fault {
-        let message = format!("input key {key:?} is illegal: {error}");
-        let fault = Fault::new(&codes::STATE_ILLEGAL_KEY, message);
-        let fault = fault.about("state", &self.component.name, false);
-        let IllegalKey::Separator { key } = error else {
-            return fault.violation(key, error.to_string());
-        };
-        let known = format!("input key/keyPrefix '{key}' can't contain '||'");
-        fault.violation(key, known.as_str()).worded(known)
-    }
-
-    pub(super) fn read<T>(
-        &self,
-        result: Result<Result<(T, u64), GetError>, GaveUp>,
-        entry: &'static Entry,
-        what: impl Display,
-    ) -> Result<T, Fault> {
-        let fault = |reason: &dyn Display| {
-            Fault::new(entry, format!("could not {what} state store {}: {reason}", self.name()))
-        };
-        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
-        let (found, revision) = result.map_err(|error| {
-            let fault = fault(&error);
-            match error {
-                GetError::Key(key) => self.illegal_key("", &key),
-                GetError::TooManyKeys { .. } => {
-                    fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
-                }
-                GetError::AnswerTooLarge => {
-                    fault.status(StatusCode::PAYLOAD_TOO_LARGE, Code::ResourceExhausted)
-                }
-                GetError::Store(failure) if failure.lacks_majority() => fault.of_store(&failure),
-                GetError::Store(_) => fault,
-                GetError::Status(status) => with_status(fault, &status),
-                GetError::Refused(refusal) => Fault::new(refusal.0, fault.message()),
-            }
-        })?;
-        self.revision.store(revision, Ordering::Relaxed);
-        Ok(found)
-    }
-
-    fn apply_fault(&self, error: ApplyError, entry: &'static Entry, what: &str) -> Fault {
-        let fault_with_status = |reason: String, http, grpc| {
-            Fault::new(entry, format!("{what}: {reason}")).status(http, grpc)
-        };
-        let fault = |reason: &dyn Display| Fault::new(entry, format!("{what}: {reason}"));
-        match error {
-            ApplyError::EtagMismatch { key } => {
-                let reason = format!(
-                    "possible etag mismatch for key {}: it was changed since it was read, or is not there",
-                    self.logical_key(&key)
-                );
-                fault_with_status(reason, StatusCode::CONFLICT, Code::Aborted)
-            }
-            ApplyError::EtagMalformed { key, etag } => {
-                let reason =
-                    format!("invalid etag value {etag:?} for key {}", self.logical_key(&key));
-                fault_with_status(reason, StatusCode::BAD_REQUEST, Code::InvalidArgument)
-            }
-            ApplyError::Fenced { .. } => {
-                Fault::new(&codes::STATE_FENCED, format!("{what}: {error}"))
-            }
-            ApplyError::Overtaken => Fault::new(&codes::STATE_PENDING, format!("{what}: {error}")),
-            ApplyError::SomeEtagMismatch => {
-                fault(&error).status(StatusCode::CONFLICT, Code::Aborted)
-            }
-            ApplyError::MismatchInPart { .. } => fault(&error).with_effect(Effect::Unknown),
-            ApplyError::SomeEtagMalformed | ApplyError::FenceElsewhere { .. } => {
-                fault(&error).status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
-            }
-            ApplyError::Key(key) => self.illegal_key("", &key),
-            ApplyError::TooManyOperations { count } => {
-                let max = crate::OPERATIONS_MAX;
-                let message = format!(
-                    "the request has {count} operations, more than the {max} that the store takes at once"
-                );
-                Fault::new(&codes::STATE_TOO_MANY_OPERATIONS, message)
-                    .about("state", &self.component.name, false)
-                    .with("currentOpsTransaction", count.to_string())
-                    .with("maxOpsPerTransaction", max.to_string())
-            }
-            ApplyError::ValueTooLarge { .. } | ApplyError::TooLarge { .. } => {
-                fault(&error).status(StatusCode::PAYLOAD_TOO_LARGE, Code::ResourceExhausted)
-            }
-            ApplyError::TooLate => {
-                fault(&error).status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
-            }
-            ApplyError::Refused(refusal) => Fault::new(refusal.0, format!("{what}: {refusal}")),
-            ApplyError::Store(ref failure) => fault(&error).of_store(failure),
-            ApplyError::Status(ref status) => {
-                with_status(fault(&error), status).with_effect(Effect::Nothing)
-            }
-        }
-    }
 }
 
 impl WriteOptions {
@@ -772,37 +688,5 @@ impl WriteOptions {
     fn condition(self) -> (Option<String>, Concurrency) {
         let etag = self.etag.filter(|_| self.concurrency != Some(Concurrency::LastWrite));
         (etag, self.concurrency.unwrap_or_default())
-    }
-}
-
-/// The error of one key of a bulk read, which has no field for a code.
-pub(super) fn item_error(fault: &Fault) -> String {
-    format!("{}: {}", fault.code(), fault.message())
-}
-
-fn with_status(fault: Fault, status: &StoreStatus) -> Fault {
-    let http = StatusCode::from_u16(status.http).unwrap_or(fault.http());
-    fault.status(http, i32::from(status.grpc).into())
-}
-
-pub(super) fn read_class<T>(result: &Result<T, GetError>) -> Class {
-    match result {
-        Ok(_) => Class::Success,
-        Err(GetError::Store(StoreFault::Unavailable(_)) | GetError::Status(_)) => Class::Failure,
-        Err(GetError::Store(_)) => Class::Permanent,
-        Err(_) => Class::Ignored,
-    }
-}
-
-pub(super) fn apply_class<T>(result: &Result<T, ApplyError>) -> Class {
-    match result {
-        Ok(_) => Class::Success,
-        Err(ApplyError::Store(StoreFault::Unavailable(_) | StoreFault::Contended)) => {
-            Class::Failure
-        }
-        Err(ApplyError::Status(status)) if status.may_retry => Class::Failure,
-        // The outcome is unknown, or a retry would not change it.
-        Err(ApplyError::Store(_) | ApplyError::Status(_)) => Class::Permanent,
-        Err(_) => Class::Ignored,
     }
 }

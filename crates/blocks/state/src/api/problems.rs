@@ -1,6 +1,7 @@
-//! The events that wait in the outbox of another system's state store.
+//! The problems of state stores: events that wait in the outbox of another system's store, and missing encryption keys.
 
 use super::StateComponent;
+use crate::EncryptionMark;
 use outrigger_server::{
     Host,
     problems::{ListedProblem, Severity, command_line},
@@ -19,5 +20,23 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
             .about("target", &**name);
         Some(problem)
     };
-    host.components.load().of::<StateComponent>().values().filter_map(|it| problem(it)).collect()
+    let components = host.components.load();
+    let mut problems: Vec<_> =
+        components.of::<StateComponent>().values().filter_map(|it| problem(it)).collect();
+    for (name, _) in
+        components.of::<EncryptionMark>().iter().filter(|(_, mark)| mark.refuses_writes())
+    {
+        let problem = ListedProblem::new(
+            Severity::Error,
+            "encryption-key-missing",
+            &app,
+            format!("writes to {name} are refused"),
+        )
+        .cause(
+            "the store is encrypted, and the component of this runtime has no primaryEncryptionKey",
+        )
+        .next("give the component its key");
+        problems.push(problem.about("target", name));
+    }
+    problems
 }

@@ -102,3 +102,24 @@ fn a_denial_that_an_earlier_rule_overrides_is_refused() {
     assert!(is_refused("name: /**") && is_refused("name: /*/*"));
     assert!(!is_refused("name: /admin/help") && !is_refused("name: /**, httpVerb: GET"));
 }
+
+#[test]
+fn a_token_that_a_run_file_loses_is_refused() {
+    let is_refused = |field: &str| {
+        let text = format!("{{version: 1, apps: [{{appDirPath: ., command: [a], {field}}}]}}");
+        let (_, issues) =
+            crate::run_file::parse("/a/dapr.yaml".as_ref(), text.as_bytes(), &|_| true, None);
+        issues.iter().any(|issue| issue.severity == Severity::Error)
+    };
+    for field in [
+        "env: {DAPR_API_TOKEN: ''}",
+        "env: {APP_API_TOKEN: '${A}'}",
+        "DAPR_API_TOKEN: a",
+        "environment: {DAPR_API_TOKEN: a}",
+    ] {
+        assert!(is_refused(field), "{field}");
+    }
+    assert!(
+        !is_refused("env: {DAPR_API_TOKEN: a, OTHER: ''}") && !is_refused("environment: {A: b}")
+    );
+}

@@ -1,0 +1,147 @@
+//! What the errors of a store mean: to the client as a [`Fault`], and to the store's resiliency policy as a [`Class`].
+
+use super::StateStore;
+use crate::{ApplyError, GetError, IllegalKey, StoreStatus, api::codes};
+use http::StatusCode;
+use outrigger_keyspace::StoreFault;
+use outrigger_resilience::{Class, GaveUp};
+use outrigger_server::{
+    errors::{Effect, Entry, Fault},
+    policies::given_up,
+};
+use std::{fmt::Display, sync::atomic::Ordering};
+use tonic::Code;
+
+impl StateStore<'_> {
+    pub(in crate::api) fn illegal_key(&self, key: &str, error: &IllegalKey) -> Fault {
+        let message = format!("input key {key:?} is illegal: {error}");
+        let fault = Fault::new(&codes::STATE_ILLEGAL_KEY, message);
+        let fault = fault.about("state", &self.component.name, false);
+        let IllegalKey::Separator { key } = error else {
+            return fault.violation(key, error.to_string());
+        };
+        let known = format!("input key/keyPrefix '{key}' can't contain '||'");
+        fault.violation(key, known.as_str()).worded(known)
+    }
+
+    pub(in crate::api) fn read<T>(
+        &self,
+        result: Result<Result<(T, u64), GetError>, GaveUp>,
+        entry: &'static Entry,
+        what: impl Display,
+    ) -> Result<T, Fault> {
+        let fault = |reason: &dyn Display| {
+            Fault::new(entry, format!("could not {what} state store {}: {reason}", self.name()))
+        };
+        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
+        let (found, revision) = result.map_err(|error| {
+            let fault = fault(&error);
+            match error {
+                GetError::Key(key) => self.illegal_key("", &key),
+                GetError::TooManyKeys { .. } => {
+                    fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
+                }
+                GetError::AnswerTooLarge => {
+                    fault.status(StatusCode::PAYLOAD_TOO_LARGE, Code::ResourceExhausted)
+                }
+                GetError::Store(failure) if failure.lacks_majority() => fault.of_store(&failure),
+                GetError::Store(_) => fault,
+                GetError::Status(status) => with_status(fault, &status),
+                GetError::Refused(refusal) => Fault::new(refusal.0, fault.message()),
+            }
+        })?;
+        self.revision.store(revision, Ordering::Relaxed);
+        Ok(found)
+    }
+
+    pub(super) fn apply_fault(
+        &self,
+        error: ApplyError,
+        entry: &'static Entry,
+        what: &str,
+    ) -> Fault {
+        let fault_with_status = |reason: String, http, grpc| {
+            Fault::new(entry, format!("{what}: {reason}")).status(http, grpc)
+        };
+        let fault = |reason: &dyn Display| Fault::new(entry, format!("{what}: {reason}"));
+        match error {
+            ApplyError::EtagMismatch { key } => {
+                let reason = format!(
+                    "possible etag mismatch for key {}: it was changed since it was read, or is not there",
+                    self.logical_key(&key)
+                );
+                fault_with_status(reason, StatusCode::CONFLICT, Code::Aborted)
+            }
+            ApplyError::EtagMalformed { key, etag } => {
+                let reason =
+                    format!("invalid etag value {etag:?} for key {}", self.logical_key(&key));
+                fault_with_status(reason, StatusCode::BAD_REQUEST, Code::InvalidArgument)
+            }
+            ApplyError::Fenced { .. } => {
+                Fault::new(&codes::STATE_FENCED, format!("{what}: {error}"))
+            }
+            ApplyError::Overtaken => Fault::new(&codes::STATE_PENDING, format!("{what}: {error}")),
+            ApplyError::SomeEtagMismatch => {
+                fault(&error).status(StatusCode::CONFLICT, Code::Aborted)
+            }
+            ApplyError::MismatchInPart { .. } => fault(&error).with_effect(Effect::Unknown),
+            ApplyError::SomeEtagMalformed | ApplyError::FenceElsewhere { .. } => {
+                fault(&error).status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
+            }
+            ApplyError::Key(key) => self.illegal_key("", &key),
+            ApplyError::TooManyOperations { count } => {
+                let max = crate::OPERATIONS_MAX;
+                let message = format!(
+                    "the request has {count} operations, more than the {max} that the store takes at once"
+                );
+                Fault::new(&codes::STATE_TOO_MANY_OPERATIONS, message)
+                    .about("state", &self.component.name, false)
+                    .with("currentOpsTransaction", count.to_string())
+                    .with("maxOpsPerTransaction", max.to_string())
+            }
+            ApplyError::ValueTooLarge { .. } | ApplyError::TooLarge { .. } => {
+                fault(&error).status(StatusCode::PAYLOAD_TOO_LARGE, Code::ResourceExhausted)
+            }
+            ApplyError::TooLate => {
+                fault(&error).status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
+            }
+            ApplyError::Refused(refusal) => Fault::new(refusal.0, format!("{what}: {refusal}")),
+            ApplyError::Store(ref failure) => fault(&error).of_store(failure),
+            ApplyError::Status(ref status) => {
+                with_status(fault(&error), status).with_effect(Effect::Nothing)
+            }
+        }
+    }
+}
+
+/// The error of one key of a bulk read, which has no field for a code.
+pub(in crate::api) fn item_error(fault: &Fault) -> String {
+    format!("{}: {}", fault.code(), fault.message())
+}
+
+fn with_status(fault: Fault, status: &StoreStatus) -> Fault {
+    let http = StatusCode::from_u16(status.http).unwrap_or(fault.http());
+    fault.status(http, i32::from(status.grpc).into())
+}
+
+pub(in crate::api) fn read_class<T>(result: &Result<T, GetError>) -> Class {
+    match result {
+        Ok(_) => Class::Success,
+        Err(GetError::Store(StoreFault::Unavailable(_)) | GetError::Status(_)) => Class::Failure,
+        Err(GetError::Store(_)) => Class::Permanent,
+        Err(_) => Class::Ignored,
+    }
+}
+
+pub(in crate::api) fn apply_class<T>(result: &Result<T, ApplyError>) -> Class {
+    match result {
+        Ok(_) => Class::Success,
+        Err(ApplyError::Store(StoreFault::Unavailable(_) | StoreFault::Contended)) => {
+            Class::Failure
+        }
+        Err(ApplyError::Status(status)) if status.may_retry => Class::Failure,
+        // The outcome is unknown, or a retry would not change it.
+        Err(ApplyError::Store(_) | ApplyError::Status(_)) => Class::Permanent,
+        Err(_) => Class::Ignored,
+    }
+}
