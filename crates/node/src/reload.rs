@@ -106,7 +106,9 @@ async fn read_at_rest(
     let paths: Vec<PathBuf> = paths(known).into_iter().collect();
     let began = world.mono();
     // How long the files may stay unfinished in the way that they are, and since when they are so.
-    let mut waiting = (Duration::ZERO, began);
+    let mut last_patience = Duration::ZERO;
+    let mut waiting_since = began;
+    let mut read = None;
     loop {
         let before = FilesVersion::of(&paths);
         world.sleep(DEBOUNCE).await;
@@ -115,7 +117,9 @@ async fn read_at_rest(
             continue;
         }
         let node = node.upgrade()?;
-        node.resources.clear();
+        if read.replace(version.clone()).as_ref() != Some(&version) {
+            node.resources.clear();
+        }
         let loses_guard = |known: &Applied| {
             let loaded = node.resources.read(&known.sidecar.settings().resources);
             // Files that are refused change nothing.
@@ -129,10 +133,11 @@ async fn read_at_rest(
         } else {
             Duration::ZERO
         };
-        if patience != waiting.0 {
-            waiting = (patience, world.mono());
+        if patience != last_patience {
+            last_patience = patience;
+            waiting_since = world.mono();
         }
-        if world.mono().since(waiting.1) >= patience {
+        if world.mono().since(waiting_since) >= patience {
             return Some((node, version));
         }
     }
@@ -140,15 +145,15 @@ async fn read_at_rest(
 
 /// The documents of `old` with a guard that `new` lacks. Without a guard something is open, rather than missing.
 fn vanished_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Resource> {
-    /// The name of an access policy, or that of a route with each of its guarded paths.
-    fn guards(resource: &Resource) -> Vec<(&str, &str)> {
+    /// The name of an access policy, or that of a route with each of its guarded paths and methods.
+    fn guards(resource: &Resource) -> Vec<(&str, &str, Option<&str>)> {
         let name = resource.head().name.as_str();
         match &resource.body {
-            Body::WorkflowAccessPolicy(_) => vec![(name, "")],
+            Body::WorkflowAccessPolicy(_) => vec![(name, "", None)],
             Body::Gateway(route) => route
                 .guarded_rules()
                 .flat_map(|rule| &rule.matches)
-                .map(|one| (name, &*one.path))
+                .map(|one| (name, &*one.path, one.method))
                 .collect(),
             _ => Vec::new(),
         }
@@ -357,7 +362,7 @@ async fn refresh(
     let sockets = sockets(node, &known.sidecar);
     let offered = sockets.iter().filter(|(kind, socket)| known.sockets.get(*kind) != Some(socket));
     changes.extend(offered.map(|(kind, _)| format!("a pluggable component offers {kind}")));
-    known.sockets = sockets;
+    let sockets_before = std::mem::replace(&mut known.sockets, sockets);
     let (previous, secrets) =
         (known.sidecar.host().components.load_full(), known.sidecar.secrets());
     if changes.is_empty() && secrets.has_recovered(&*node.world, &previous).await {
@@ -368,6 +373,7 @@ async fn refresh(
         return Ok(None);
     }
     if !version.is_current() {
+        known.sockets = sockets_before;
         return Ok(None);
     }
     Resolution::read(&configuration, &node.world)?;
@@ -378,6 +384,7 @@ async fn refresh(
     let referred = referred_files(&built.components);
     let referred_version = FilesVersion::of(&referred);
     if !referred.is_empty() && !version.is_current() {
+        known.sockets = sockets_before;
         return Ok(None);
     }
     known.referred = referred_version;

@@ -32,7 +32,6 @@ mod together;
 
 pub use folder::FilesVersion;
 pub use together::check_together;
-pub(crate) use together::overlap;
 
 /// The maximum size of a file in bytes.
 pub(crate) const FILE_BYTES_MAX: usize = 1024 * 1024;

@@ -64,6 +64,19 @@ impl Head {
         head
     }
 
+    /// Whether some app gets both documents.
+    pub(crate) fn shares_apps_with(&self, other: &Self) -> bool {
+        let shares_scope = self.scopes.is_empty()
+            || other.scopes.is_empty()
+            || self.scopes.iter().any(|app| other.scopes.contains(app));
+        shares_scope
+            && self
+                .namespace
+                .as_ref()
+                .zip(other.namespace.as_ref())
+                .is_none_or(|(own, other)| own == other)
+    }
+
     /// Reports a missing name, for kinds that are referred to by name.
     pub(crate) fn require_name(&self, report: &mut Report, fields: &Fields<'_>) {
         if self.name.is_empty() {

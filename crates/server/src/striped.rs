@@ -1,4 +1,4 @@
-//! [`Striped`]: a value that every request updates, with a copy for each thread, so that cores do not contend for it.
+//! [`Striped`]: a value that every request updates, spread over the threads, so that cores do not contend for it.
 
 use std::sync::{
     OnceLock,
@@ -14,7 +14,7 @@ thread_local! {
     static STRIPE: usize = THREADS_SEEN.fetch_add(1, Ordering::Relaxed) % STRIPES;
 }
 
-/// Each thread allocates its own stripe when it first needs it, which keeps the stripes on different cache lines.
+/// Each thread allocates its own stripe when it first needs it. The allocator has pages for each thread, so stripes share no cache line.
 #[derive(Debug)]
 pub(crate) struct Striped<T>([OnceLock<Box<T>>; STRIPES]);
 

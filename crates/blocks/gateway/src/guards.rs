@@ -2,6 +2,9 @@
 //!
 //! There are many ways to lose a guard: a wrong parent, host name or namespace, or an open rule of higher precedence. Instead of
 //! looking for each, this asks the compiled table which rule a request for the guarded path really gets.
+//!
+//! A few made-up requests prove nothing about all others, and a path that a rewrite produces may be public on purpose. So only
+//! the plain case is an error: an open rule gets the guard's own path, and neither rewrites it. All else is a warning.
 
 mod probe;
 
@@ -94,9 +97,9 @@ fn placement(Written { document, route, .. }: Written<'_>) -> String {
     )
 }
 
-/// The ids of the backends of a rule, without their namespaces.
+/// The backends of a rule, each in one spelling.
 fn backends(rule: &Rule) -> impl Iterator<Item = &str> {
-    rule.backends.iter().filter_map(|backend| backend.name.split('.').next())
+    rule.backends.iter().map(|backend| backend.name.trim_end_matches(".default"))
 }
 
 impl<'a> Audit<'a> {
@@ -153,7 +156,10 @@ impl<'a> Audit<'a> {
 
     /// The name of the policy of `rule`, if that keeps somebody out.
     fn guard_of<'r>(&self, rule: &'r Rule) -> Option<&'r str> {
-        rule.filters.policy.as_deref().filter(|name| self.restricting.contains(name))
+        let name = rule.filters.policy.as_deref()?;
+        // Another gateway may have a different policy of this name.
+        let own = self.table.named.policies.get(name).map(|policy| policy.is_restricted());
+        own.unwrap_or_else(|| self.restricting.contains(name)).then_some(name)
     }
 
     /// `filters: []` is what a template leaves of a policy that it has not filled in. It is also how some write an open rule, so
@@ -166,7 +172,12 @@ impl<'a> Audit<'a> {
         let used: BTreeSet<_> =
             self.rules.values().filter_map(|other| self.guard_of(other.rule)).collect();
         let is_covered = rule.matches.iter().any(|one| self.is_below_open_rule(written, one));
-        let has_unused_policy = used.len() < self.restricting.len();
+        let has_unused_policy = self
+            .table
+            .named
+            .policies
+            .iter()
+            .any(|(name, policy)| policy.is_restricted() && !used.contains(name.as_str()));
         (has_unused_policy || is_covered).then(|| Issue {
             severity: if has_unused_policy { Severity::Error } else { Severity::Warning },
             code: NOT_IN_FORCE,
@@ -265,14 +276,13 @@ impl<'a> Audit<'a> {
         if !probe.gets_past_guard(winner, whereabouts == Whereabouts::Here) {
             return None;
         }
+        let has_rewrite =
+            other.rule.filters.path.is_some() || probe.guarded.rule.filters.path.is_some();
+        let is_plain = !has_rewrite && self.guard_of(other.rule).is_none();
         match whereabouts {
             Whereabouts::OtherGateway => None,
-            Whereabouts::Here | Whereabouts::Astray if self.guard_of(other.rule).is_none() => {
-                Some(Severity::Error)
-            }
-            Whereabouts::Here | Whereabouts::Astray | Whereabouts::OtherFront => {
-                Some(Severity::Warning)
-            }
+            Whereabouts::Here | Whereabouts::Astray if is_plain => Some(Severity::Error),
+            _ => Some(Severity::Warning),
         }
     }
 
@@ -280,7 +290,7 @@ impl<'a> Audit<'a> {
         &self,
         &Probe { guarded, one, .. }: &Probe<'_>,
         winner: &Route,
-        place: (usize, &str),
+        place @ (own_site, _): (usize, &str),
     ) -> Whereabouts {
         // If an open rule is placed just as the guard is, that placement is no slip.
         let is_placed_on_purpose = self.is_below_open_rule(guarded, one);
@@ -288,7 +298,7 @@ impl<'a> Audit<'a> {
             let is_elsewhere = is_placed_on_purpose || self.is_for_other_gateway(guarded);
             return if is_elsewhere { Whereabouts::OtherGateway } else { Whereabouts::Astray };
         };
-        let shares_listener = places.iter().any(|(site, _)| *site == place.0);
+        let shares_listener = places.iter().any(|(site, _)| *site == own_site);
         if places.contains(&place) {
             Whereabouts::Here
         } else if shares_listener && !is_placed_on_purpose && mean_same_hosts(guarded.route, winner)

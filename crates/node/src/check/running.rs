@@ -3,12 +3,15 @@
 use super::{Files, Subject};
 use crate::{Node, Notice, resources};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_resources::{Issue, Severity};
+use outrigger_resources::{Body, Issue, Origin, Severity};
 use outrigger_server::{
     Host,
     problems::{self, ListedProblem, Reported},
 };
-use std::sync::{MutexGuard, PoisonError};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{MutexGuard, PoisonError},
+};
 
 /// The apps of a node, and the last findings about their files.
 #[derive(Default)]
@@ -69,7 +72,16 @@ impl Node {
     pub(crate) fn list_findings(&self) {
         let Some(host) = self.local_hosts().into_iter().next() else { return };
         let mut watched = self.watched();
-        let warnings = watched.findings.iter().filter(|issue| issue.severity == Severity::Warning);
+        let folders: BTreeSet<_> = watched.subject.apps.iter().map(|app| &app.resources).collect();
+        let loaded: Vec<_> = folders.into_iter().map(|paths| self.resources.read(paths)).collect();
+        let documents: BTreeMap<_, _> =
+            loaded.iter().flat_map(|it| &it.resources).map(|it| (&it.origin, &it.body)).collect();
+        // A subscription that does not work is a problem of its own kind.
+        let is_of_subscription = |Issue { origin, .. }: &Issue| matches!(documents.range::<&Origin, _>(..=origin).next_back(), Some((start, Body::Subscription(_))) if start.file == origin.file);
+        let warnings = watched
+            .findings
+            .iter()
+            .filter(|issue| issue.severity == Severity::Warning && !is_of_subscription(issue));
         watched.listed = warnings.map(|issue| list_as_problem(&host, issue)).collect();
     }
 

@@ -3,7 +3,7 @@
 use super::{Builder, backend::Backend};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::Deadline;
-use outrigger_resources::{Component, Issue, Settings, ValueSource};
+use outrigger_resources::{Component, Issue, Settings, Severity, ValueSource};
 use outrigger_state::{Encryption, EncryptionKey, EncryptionMark, api::StateComponent};
 use std::{sync::Arc, time::Duration};
 
@@ -34,9 +34,13 @@ impl Builder<'_> {
             return Err(settings.unusable(ALLOW_UNENCRYPTED, why).into());
         }
         if primary.is_none() && secondary.is_some() {
-            self.notices.push(format!(
-                "{name} has no primaryEncryptionKey: it reads encrypted values, and writes unencrypted ones"
-            ));
+            self.issues.push(Issue {
+                severity: Severity::Warning,
+                code: "OUTR-0159",
+                origin: component.origin.clone(),
+                message: format!("{name} has no primaryEncryptionKey: it reads encrypted values, and writes unencrypted ones"),
+                remedy: "Finish switching encryption on or off.".to_owned(),
+            });
         }
         Ok(Encryption { primary, secondary, is_external: backend == Backend::External })
     }

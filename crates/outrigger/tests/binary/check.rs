@@ -48,16 +48,8 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
         ("/admin", "/admin/:id"),
         ("/admin", "/"),
         (
-            "filters: [",
-            "filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: /internal}}}, ",
-        ),
-        (
             "shop.example]\n  rules:\n  - matches: [{path: {value: /admin",
             "shop.exampel]\n  rules:\n  - matches: [{path: {type: RegularExpression, value: '/a-b/[0-9]+/c'",
-        ),
-        (
-            "  rules:",
-            "  rules:\n  - {matches: [{path: {value: /api}}], backendRefs: [{name: shop}], filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: /}}}]}",
         ),
         ("filters:", "filters: [] #"),
         ("    filters", "  - filters"),
@@ -72,6 +64,23 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
         assert!(
             started.status.code() == Some(2) && stderr(&started).contains("private.yaml:"),
             "{wrong}: {started:?}"
+        );
+    }
+    for (right, rewriting) in [
+        (
+            "filters: [",
+            "filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: /internal}}}, ",
+        ),
+        (
+            "  rules:",
+            "  rules:\n  - {matches: [{path: {value: /api}}], backendRefs: [{name: shop}], filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: /}}}]}",
+        ),
+    ] {
+        sandbox.file("resources/private.yaml", &GUARDED.replace(right, rewriting));
+        let checked = run(&["check"]);
+        assert!(
+            checked.status.code() == Some(10) && stdout(&checked).contains("warning[OUTR-0159]"),
+            "{checked:?}"
         );
     }
     // Another host that opens the path by name has made an exception.

@@ -14,7 +14,7 @@
 //! with the other waiters either; they send their own requests.
 //!
 //! **Privacy.** A *shared* cache (the default) stores no response that is `private`, that answers a request with
-//! `Authorization` and is not explicitly shareable, or that sets a cookie and is not `public`. A response that is not
+//! `Authorization` and is not explicitly shareable, or that sets a cookie. A response that is not
 //! explicitly shareable is not served to a request with `Authorization` either. `scope` is part of the key and
 //! separates callers that must not see each other's responses, whatever the headers say.
 //!
@@ -230,11 +230,15 @@ impl<B: Clone> ResponseCache<B> {
         let validity = rules::validity_of(settings, request, response, times.wall, took)?;
         let mut varied = rules::varied(request.headers, response.headers)?;
         // Servers that read a cookie or an API key seldom say so in `Vary`.
-        let is_for_all = validity.shareable && !response.headers.contains_key(header::SET_COOKIE);
-        if settings.shared && !is_for_all {
-            for name in crate::credentials::names(request.headers) {
-                varied.push((name.clone(), rules::header_values(request.headers, name)));
-            }
+        let directives = Directives::of(response.headers);
+        if settings.shared && !directives.public && directives.s_maxage.is_none() {
+            // `Authorization` has its own rules, in RFC 9111.
+            let names = crate::credentials::names(request.headers)
+                .into_iter()
+                .filter(|name| **name != header::AUTHORIZATION);
+            varied.extend(
+                names.map(|name| (name.clone(), rules::header_values(request.headers, name))),
+            );
         }
         let headers = response.headers;
         let kept = headers.iter().filter(|(name, _)| rules::is_stored_header(name, headers));

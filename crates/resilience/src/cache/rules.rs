@@ -98,7 +98,7 @@ fn check_storable(
             return Err(Uncacheable::Private);
         }
         // The RFC allows this, but a cookie is usually meant for one user.
-        if response.headers.contains_key(header::SET_COOKIE) && !directives.public {
+        if response.headers.contains_key(header::SET_COOKIE) {
             return Err(Uncacheable::Private);
         }
     }

@@ -114,11 +114,6 @@ impl<'a> ByScope<'a> {
     }
 }
 
-/// Whether some app is in both scopes.
-pub(crate) fn overlap(a: &[String], b: &[String]) -> bool {
-    a.is_empty() || b.is_empty() || a.iter().any(|app| b.contains(app))
-}
-
 fn check_policies(resources: &[Resource], issues: &mut Vec<Issue>) {
     let resiliencies = || {
         resources.iter().filter_map(|resource| match &resource.body {

@@ -55,6 +55,7 @@ pub(crate) const ENTRIES: &[Group] = &[
         settings: &[
             secret("primaryEncryptionKey").mistaken_for(&[
                 "encryptionKey",
+                "primaryKey",
                 "encryptionPrimaryKey",
                 "encryption",
                 "encrypt",
@@ -191,10 +192,15 @@ const ROUTE_POLICY: &[Setting] = &[
 const TOPIC_SCOPES: &[Setting] = &[
     setting("publishingScopes", Form::TopicsByApp, "\"shop=orders,carts;billing=invoices\"")
         .denies()
-        .mistaken_for(&["publishScopes"]),
+        .mistaken_for(&["publishScopes", "publisherScopes", "producerScopes"]),
     setting("subscriptionScopes", Form::TopicsByApp, "\"billing=orders,carts;shop=\"")
         .denies()
-        .mistaken_for(&["subscribeScopes", "subscribingScopes"]),
+        .mistaken_for(&[
+            "subscribeScopes",
+            "subscribingScopes",
+            "subscriberScopes",
+            "consumerScopes",
+        ]),
     list("allowedTopics", TOPIC, "[orders, invoices]").empty(Empty::Never),
     list("protectedTopics", TOPIC, "[orders, invoices]").denies().mistaken_for(&[
         "deniedTopics",

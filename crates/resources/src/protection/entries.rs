@@ -5,8 +5,15 @@ use super::{
     values::{accept, may_be_empty, refuse_altered},
 };
 use crate::{
-    codes, issue::Issue, mention::Noun, report::Report, topic_scopes::parse_scopes,
-    type_catalog::Block, value, yaml::Node,
+    codes,
+    issue::Issue,
+    mention::Noun,
+    report::Report,
+    spellings::is_slip,
+    topic_scopes::parse_scopes,
+    type_catalog::{self, Block},
+    value,
+    yaml::Node,
 };
 use std::collections::BTreeMap;
 
@@ -38,12 +45,17 @@ pub(super) fn check(report: &mut Report, root: &Node) {
 
 /// The remedy, if the unknown entry `name` was meant as a protection.
 fn mistaken(type_name: &str, name: &str) -> Option<String> {
-    if let Some(setting) = declared::entries_of(type_name).find(|setting| setting.is_meant_by(name))
-    {
+    // A pluggable component may have an entry of any name, so only typos count there.
+    let is_known_type = type_catalog::find(type_name).is_some();
+    let is_meant = |setting: &&Setting| {
+        is_slip(name, setting.path) || is_known_type && setting.is_meant_by(name)
+    };
+    if let Some(setting) = declared::entries_of(type_name).find(is_meant) {
         return Some(format!("Did you mean {}?", setting.path));
     }
     // Bindings and middleware have entries of this name for OAuth.
     if name == "scopes"
+        && is_known_type
         && !matches!(Block::of(type_name), Some(Block::Bindings | Block::Middleware))
     {
         return Some("Write scopes at the top level of the document, beside spec.".to_owned());

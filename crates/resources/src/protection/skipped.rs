@@ -50,3 +50,11 @@ pub(crate) fn protection_in_fragment(root: &Node) -> Option<&'static str> {
     let settings: Vec<_> = groups.flat_map(|group| group.settings).collect();
     held_by(root, &settings).map(Setting::key)
 }
+
+/// The same for a further document in a run file.
+pub(crate) fn protection_in_rest_of_run_file(root: &Node) -> Option<&'static str> {
+    let settings: Vec<_> = declared::fields_of(RUN_FILE).collect();
+    held_by(root, &settings)
+        .map(Setting::key)
+        .or_else(|| root.has_key_below("DAPR_API_TOKEN").then_some("DAPR_API_TOKEN"))
+}

@@ -46,7 +46,7 @@ impl SettingsTable for CachePolicy {
         /// longer than 5 s, and an event stream. Only cacheable responses are buffered
         "maxBody" => |to| Slot::Whole(&mut to.settings.body_max, BODY),
         /// the lifetime of a response without an explicit one. Setting it declares that such responses may be shared by
-        /// all callers of this app with equal `keyHeaders`; responses to requests with a cookie are still not cached
+        /// all callers of this app with equal `keyHeaders` and credentials; responses to requests with a cookie are still not cached
         "freshFor" => |to| Slot::Time(&mut to.settings.fresh_for),
         /// how long an expired response is served while it is refreshed in the background, unless the response sets
         /// this itself

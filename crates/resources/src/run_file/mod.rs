@@ -105,6 +105,21 @@ pub fn parse(
 ) -> (Option<RunFile>, Vec<Issue>) {
     let mut report = Report::new(file);
     let trees = trees(&mut report, source, None);
+    for rest in trees.iter().skip(1) {
+        if let Some(protection) =
+            crate::protection::skipped::protection_in_rest_of_run_file(&rest.root)
+        {
+            let message = format!(
+                "all after the first `---` is skipped, and with it the protection {protection}"
+            );
+            let issue = Issue::error(
+                crate::codes::PROTECTION_SKIPPED,
+                report.origin(rest.root.position),
+                message,
+            );
+            report.push(issue.remedy("Remove the `---`: a run file is one document."));
+        }
+    }
     let run_file = match trees.first() {
         Some(tree) => read::run_file(&mut report, &tree.root, &Paths::new(file, exists, home)),
         None => {

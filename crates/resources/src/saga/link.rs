@@ -4,7 +4,7 @@ use super::{Definition, Step, StepKind};
 use crate::{
     codes,
     issue::{Issue, Origin},
-    load::{Body, Resource, overlap},
+    load::{Body, Resource},
     spellings::nearest,
     value::Head,
 };
@@ -35,10 +35,7 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
     resources.retain_mut(|Resource { origin, body }| {
         let Body::Workflow(own) = body else { return true };
         let head = &own.head;
-        let is_near = |other: &Head| {
-            overlap(&other.scopes, &head.scopes)
-                && other.namespace.as_ref().zip(head.namespace.as_ref()).is_none_or(|(a, b)| a == b)
-        };
+        let is_near = |other: &Head| head.shares_apps_with(other);
         let namesakes = seen.entry(head.name.clone()).or_default();
         let mut earlier = documents[&head.name][..*namesakes].iter();
         *namesakes += 1;

@@ -21,6 +21,9 @@ pub struct InForce {
     pub rule: String,
 }
 
+/// The route policies by name. Gateways with different scopes or namespaces may each have one of a name.
+type Policies<'a> = BTreeMap<&'a str, Vec<(&'a Head, &'a RoutePolicy)>>;
+
 /// An area, and a rule of it.
 type Rule = (&'static str, String);
 
@@ -42,12 +45,12 @@ impl System<'_> {
                 add(id, calls(&app.configuration.access_control));
                 add(id, other_restrictions(app.configuration));
             }
-            let mut policies = BTreeMap::new();
+            let mut policies = Policies::new();
             for resource in group.resources {
                 if let Body::Gateway(document) = &resource.body
                     && let Ok(Spec::Policy(policy)) = &document.spec
                 {
-                    policies.insert(document.head.name.as_str(), &**policy);
+                    policies.entry(&document.head.name).or_default().push((&document.head, policy));
                 }
             }
             for resource in group
@@ -266,7 +269,7 @@ fn workflows(policy: &WorkflowAccessPolicy) -> Vec<Rule> {
     rules.into_iter().map(|rule| ("workflows", rule)).collect()
 }
 
-fn routes(document: &GatewayResource, policies: &BTreeMap<&str, &RoutePolicy>) -> Vec<Rule> {
+fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
     let Ok(Spec::Route(route)) = &document.spec else { return Vec::new() };
     let hosts = if route.hostnames.is_empty() {
         String::new()
@@ -275,9 +278,19 @@ fn routes(document: &GatewayResource, policies: &BTreeMap<&str, &RoutePolicy>) -
     };
     let mut rules = Vec::new();
     for rule in &route.rules {
-        let policy = rule.filters.policy.as_deref().and_then(|name| policies.get(name));
-        let guard =
-            policy.and_then(|policy| requirements(policy)).unwrap_or_else(|| "open".to_owned());
+        let named = rule
+            .filters
+            .policy
+            .as_deref()
+            .and_then(|name| policies.get(name))
+            .into_iter()
+            .flatten();
+        let reached = named.filter(|(head, _)| head.shares_apps_with(&document.head));
+        let guards =
+            reached.map(|(_, policy)| requirements(policy).unwrap_or_else(|| "open".to_owned()));
+        let guard = guards
+            .reduce(|one, other| format!("{one}; at another gateway: {other}"))
+            .unwrap_or_else(|| "open".to_owned());
         let to = match rule.filters.redirect {
             Some(_) => "a redirect".to_owned(),
             None => listed(rule.backends.iter().map(|backend| &backend.name)),

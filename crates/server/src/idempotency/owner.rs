@@ -13,9 +13,23 @@ use outrigger_resilience::credentials;
 use outrigger_resources::Idempotency;
 use serde_json::Value;
 
-/// The starts of the names of cookies that analytics and load balancers change between two attempts.
-const VOLATILE_COOKIES: [&str; 8] =
-    ["_ga=", "_ga_", "_gid=", "_gcl_", "_fbp=", "__cf_bm=", "AWSALB", "outrigger-session="];
+/// The starts of the names of cookies that analytics, frameworks and load balancers change between two attempts.
+const VOLATILE_COOKIES: [&str; 11] = [
+    "_ga=",
+    "_ga_",
+    "_gid=",
+    "_gcl_",
+    "_fbp=",
+    "__cf_bm=",
+    "_dd_s=",
+    "AWSALB",
+    "XSRF-TOKEN=",
+    "csrftoken=",
+    "outrigger-session=",
+];
+
+/// The claims in which issuers name the organisation that a subject acts for.
+const TENANT_CLAIMS: [&str; 4] = ["tid", "org_id", "tenant", "tenant_id"];
 
 /// The credentials of a call.
 pub(super) struct Owner {
@@ -55,6 +69,7 @@ fn hash_of_credentials(head: &Parts) -> Bytes {
         }
         let values = match &login {
             Some(login) if name == header::AUTHORIZATION => vec![login.as_bytes()],
+            Some(_) if name == header::COOKIE => Vec::new(),
             _ if name == header::COOKIE => lasting_cookies(&head.headers),
             _ => head.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect(),
         };
@@ -63,9 +78,12 @@ fn hash_of_credentials(head: &Parts) -> Bytes {
     digest(parts)
 }
 
-/// The issuer and subject of a bearer token that the gateway or the app's middleware has verified. They outlast a renewal.
+/// The issuer, subject and tenant of a bearer token that the gateway or the app's middleware has verified. They outlast a renewal.
 fn verified_login(head: &Parts) -> Option<String> {
-    let login = |claims: &Value| Some(format!("{} {}", claims.get("iss")?, claims.get("sub")?));
+    let login = |claims: &Value| {
+        let tenants = TENANT_CLAIMS.map(|name| claims[name].to_string()).join(" ");
+        Some(format!("{} {} {tenants}", claims.get("iss")?, claims.get("sub")?))
+    };
     if let Some(Claims(claims)) = head.extensions.get() {
         return login(claims);
     }

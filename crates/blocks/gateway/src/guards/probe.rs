@@ -132,19 +132,25 @@ impl<'a> Probe<'a> {
         let own = self.guarded.rule;
         let other = &winner.rule.spec;
         let has_backend = backends(other).any(|name| backends(own).any(|own| own == name));
-        if !has_backend
-            || sent(other, &winner.spec, &self.path) != self.target
-            || self.is_guess && at_same_host
-        {
+        if !has_backend || sent(other, &winner.spec, &self.path) != self.target {
             return false;
         }
-        // Both are compared by the paths that the backend gets.
+        let is_own_path = other.filters.path == own.filters.path;
+        // The guard is at this host, and has missed the request only because its path was a guess.
+        if self.is_guess && at_same_host && is_own_path {
+            return false;
+        }
+        // Both are starts of the target, so the shorter one is the wider.
         let own_start = sent(own, self.one, start_of(self.one));
         let other_start = sent(other, &winner.spec, start_of(&winner.spec));
-        let is_equal =
-            winner.spec == Match { path: start_of(self.one).to_owned(), ..self.one.clone() };
+        if other_start.len() < own_start.len() {
+            return true;
+        }
+        let is_equal = other_start == own_start
+            && winner.spec.kind == self.one.kind
+            && winner.spec.method == self.one.method;
         // An expression has precedence over every prefix.
         let overrules = winner.spec.kind == PathMatch::Regex && self.path.ends_with(ANY_PATH);
-        other_start.len() < own_start.len() || at_same_host && (is_equal || overrules)
+        at_same_host && (is_equal || overrules)
     }
 }

@@ -106,7 +106,7 @@ fn cacheability_follows_the_rfc() {
             Ok(()),
         ),
         (&[], 200, &["cache-control: max-age=60", "set-cookie: a=b"], Err(Private), Ok(())),
-        (&[], 200, &["cache-control: public, max-age=60", "set-cookie: a=b"], Ok(()), Ok(())),
+        (&[], 200, &["cache-control: public, max-age=60", "set-cookie: a=b"], Err(Private), Ok(())),
         (&[], 200, &["cache-control: max-age=60", "vary: *"], Err(Varies), Err(Varies)),
         (&[], 200, &["cache-control: max-age=60", "vary: accept, "], Ok(()), Ok(())),
         (&[], 200, &["cache-control: max-age=60", "age: 61"], Err(NoLifetime), Err(NoLifetime)),

@@ -158,7 +158,7 @@ fn wrong_places(sample: &Sample) -> Vec<Slip> {
         slot(&mut document, parent(own)).as_array_mut().unwrap().push(json!({ key: value }));
         slips.push(("a stray dash".to_owned(), document.to_string()));
     }
-    if own.is_empty() {
+    if own.is_empty() || sample.owner == RUN_FILE {
         slips.push(("a stray ---".to_owned(), format!("{rest}\n---\n{}", json!({ key: value }))));
     }
     slips
