@@ -47,7 +47,6 @@ pub mod policies;
 pub mod problems;
 mod random_id;
 pub mod registry;
-mod striped;
 mod telemetry;
 mod type_map;
 mod unsupported;

@@ -3,7 +3,6 @@
 use crate::{
     host::Host,
     problems::{HANGS_AFTER, ListedProblem, Severity},
-    striped::Striped,
 };
 use outrigger_kernel::Wall;
 use outrigger_work::{Tracked, Tracker};
@@ -23,23 +22,21 @@ pub(super) fn track(host: &Host, address: &str, path: &str, since: Wall) -> Trac
     // A URL may hold a secret.
     let (callee, path) = if address.contains([':', '%']) { ("a URL", "") } else { (address, path) };
     let name = [callee, "\n", &path[..path.floor_char_boundary(PATH_BYTES_MAX)]].concat();
-    calls(host).local(Tracker::default).add(Call { name, since })
+    calls(host).add(Call { name, since })
 }
 
-fn calls(host: &Host) -> &Striped<Tracker<Call>> {
-    host.part().get_or_init(Striped::default)
+fn calls(host: &Host) -> &Tracker<Call> {
+    host.part().get_or_init(Tracker::default)
 }
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     by_callee(calls(host), &host.storage_name(), host.world.wall())
 }
 
-fn by_callee(calls: &Striped<Tracker<Call>>, app: &str, now: Wall) -> Vec<ListedProblem> {
-    let if_hanging = |Call { name, since }: &Call| {
+fn by_callee(calls: &Tracker<Call>, app: &str, now: Wall) -> Vec<ListedProblem> {
+    let hanging = calls.select(|Call { name, since }| {
         (since.plus(HANGS_AFTER) <= now).then(|| (name.clone(), *since))
-    };
-    let mut hanging: Vec<_> = calls.all().flat_map(|stripe| stripe.select(if_hanging)).collect();
-    hanging.sort_by_key(|(_, since)| *since);
+    });
     let mut callees = BTreeMap::new();
     for (name, since) in &hanging {
         let (callee, path) = name.split_once('\n').unwrap_or((name, ""));
@@ -60,11 +57,9 @@ fn by_callee(calls: &Striped<Tracker<Call>>, app: &str, now: Wall) -> Vec<Listed
 #[cfg(test)]
 #[test]
 fn the_calls_of_one_callee_are_one_problem_from_their_fifth_minute_until_they_end() {
-    let calls = Striped::default();
+    let calls = Tracker::default();
     let waiting = [("pay", 1_000), ("pay", 2_000), ("mail", 2_000)].map(|(callee, ms)| {
-        calls
-            .local(Tracker::default)
-            .add(Call { name: format!("{callee}\n/at/{ms}"), since: Wall(ms) })
+        calls.add(Call { name: format!("{callee}\n/at/{ms}"), since: Wall(ms) })
     });
     let found = |now_ms| by_callee(&calls, "shop", Wall(now_ms)).len();
     assert_eq!([found(300_999), found(301_000), found(302_000)], [0, 1, 2]);

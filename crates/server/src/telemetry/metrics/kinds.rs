@@ -1,6 +1,5 @@
 //! Lock-free counter, gauge and histogram.
 
-use crate::striped::Striped;
 use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet},
     metrics::{MetricType, TypedMetric, family::MetricConstructor},
@@ -17,12 +16,12 @@ use std::{
 /// A counter. Unlike the library's it keeps the exact name it is registered under: half of the names that dashboards know
 /// do not end in `_total`.
 #[derive(Clone, Debug, Default)]
-pub struct AtomicCounter(Arc<Striped<AtomicU64>>);
+pub struct AtomicCounter(Arc<AtomicU64>);
 
 impl AtomicCounter {
     /// Adds `n`.
     pub fn add(&self, n: u64) {
-        self.0.local(AtomicU64::default).fetch_add(n, Ordering::Relaxed);
+        self.0.fetch_add(n, Ordering::Relaxed);
     }
 }
 
@@ -33,7 +32,7 @@ impl TypedMetric for AtomicCounter {
 
 impl EncodeMetric for AtomicCounter {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        encoder.encode_gauge(&total(self.0.all()))
+        encoder.encode_gauge(&self.0.load(Ordering::Relaxed))
     }
     fn metric_type(&self) -> MetricType {
         Self::TYPE
@@ -71,12 +70,6 @@ pub struct AtomicHistogram(Arc<Buckets>);
 #[derive(Debug)]
 struct Buckets {
     bounds: Arc<[f64]>,
-    stripes: Striped<Observed>,
-}
-
-#[derive(Debug)]
-struct Observed {
-    /// One for each bound, and one for all above.
     counts: Box<[AtomicU64]>,
     /// Thousandths, so that the sum can be an integer.
     sum_milli: AtomicU64,
@@ -84,7 +77,8 @@ struct Observed {
 
 impl AtomicHistogram {
     fn new(bounds: Arc<[f64]>) -> Self {
-        Self(Arc::new(Buckets { bounds, stripes: Striped::default() }))
+        let counts = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
+        Self(Arc::new(Buckets { bounds, counts, sum_milli: AtomicU64::new(0) }))
     }
 
     /// Records a duration, in milliseconds.
@@ -108,17 +102,11 @@ impl AtomicHistogram {
     fn observe_milli(&self, milli: u64) {
         let value = lossy(milli) / 1000.0;
         let bucket = self.0.bounds.partition_point(|bound| *bound < value);
-        let observed = self.0.stripes.local(|| Observed {
-            counts: (0..=self.0.bounds.len()).map(|_| AtomicU64::new(0)).collect(),
-            sum_milli: AtomicU64::new(0),
-        });
-        observed.counts[bucket].fetch_add(1, Ordering::Relaxed);
-        observed.sum_milli.fetch_add(milli, Ordering::Relaxed);
+        if let Some(count) = self.0.counts.get(bucket) {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+        self.0.sum_milli.fetch_add(milli, Ordering::Relaxed);
     }
-}
-
-fn total<'a>(stripes: impl Iterator<Item = &'a AtomicU64>) -> u64 {
-    stripes.fold(0, |sum, stripe| sum.wrapping_add(stripe.load(Ordering::Relaxed)))
 }
 
 /// Counts beyond 2^53 lose their last digits, which do not matter.
@@ -133,13 +121,11 @@ impl TypedMetric for AtomicHistogram {
 
 impl EncodeMetric for AtomicHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let stripes = || self.0.stripes.all();
-        let counts =
-            (0..=self.0.bounds.len()).map(|bucket| total(stripes().map(|it| &it.counts[bucket])));
+        let counts = self.0.counts.iter().map(|count| count.load(Ordering::Relaxed));
         let bounds = self.0.bounds.iter().copied().chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
         let count = buckets.iter().map(|(_, n)| n).sum();
-        let sum = lossy(total(stripes().map(|it| &it.sum_milli))) / 1000.0;
+        let sum = lossy(self.0.sum_milli.load(Ordering::Relaxed)) / 1000.0;
         encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
     }
     fn metric_type(&self) -> MetricType {
