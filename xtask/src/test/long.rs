@@ -127,7 +127,7 @@ fn features() -> Result<Tally> {
 }
 
 fn links() -> Result<Tally> {
-    let mut doc = shell::cargo(&["doc", "--locked", "--profile", "checked", "--lib", "--no-deps"]);
+    let mut doc = checked::cargo(&["doc", "--lib", "--no-deps"]);
     // Private items are documented too, so links to them lead somewhere.
     doc.args(checked::TESTED).args(["--document-private-items", "--keep-going"]);
     shell::run(doc.env("RUSTDOCFLAGS", "-Dwarnings -Arustdoc::private_intra_doc_links"))?;

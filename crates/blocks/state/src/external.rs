@@ -28,7 +28,7 @@ pub enum Consistency {
 /// [`StoreFault::Unavailable`](outrigger_keyspace::StoreFault) if the operation certainly had no effect and a retry may
 /// help, `Unknown` if it may have taken effect.
 pub trait ExternalStore: Send + Sync + 'static {
-    /// The values at `keys`, in their order. [`AnyStore`](crate::AnyStore) limits their number.
+    /// The values at `keys`, in their order. [`AnyStore`] limits their number.
     ///
     /// # Errors
     /// See [`GetError`].
