@@ -66,8 +66,9 @@ fn large_calls(way: Way) -> Result<()> {
     let _cart = instance(cart, &folders[0])?.ready()?;
     eventually("cart", || invoked(&caller, "cart"));
 
-    for _ in 0..20 {
-        let (status, text) = post(&caller, "missing", 3_000_000)?;
+    // The smaller upload fits into the relay's buffers, so its connection looks reusable to the caller.
+    for bytes in [1_200_000, 3_000_000].repeat(40) {
+        let (status, text) = post(&caller, "missing", bytes)?;
         ensure!(status == 404, "a response before the end of the upload became {status}: {text}");
     }
 
@@ -116,4 +117,21 @@ fn directly_between_hosts() -> Result<()> {
 #[test]
 fn relayed_between_hosts() -> Result<()> {
     large_calls(Way::Relayed)
+}
+
+#[test]
+fn only_an_early_response_announces_a_close() -> Result<()> {
+    let node = Start::sidecar("shop").ready()?;
+    let body = format!(r#"[{{"key":"k","value":"{}"}}]"#, "x".repeat(100_000));
+    let head =
+        |path| format!("POST {path} HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n", body.len());
+    let mut connection = Connection::open(node.ports.http)?;
+
+    connection.raw((head("/v1.0/state/statestore") + &body).as_bytes())?;
+    let saved = connection.response(true)?;
+    assert_eq!((saved.status, saved.header("connection")), (204, None));
+
+    connection.raw(head("/v1.0/missing").as_bytes())?;
+    assert_eq!(connection.response(false)?.header("connection"), Some("close"));
+    Ok(())
 }

@@ -3,12 +3,13 @@
 use super::{
     Listener, Server, builder,
     connection::{Limits, connection},
+    early_response::announcing_close,
     hosts::HANDSHAKE_WITHIN,
     serve_until_end,
 };
 use http::{Request, Response};
 use hyper::body::Incoming;
-use outrigger_calls::{Body, body};
+use outrigger_calls::Body;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use rustls::ServerConfig;
 use std::{sync::Arc, time::Duration};
@@ -36,7 +37,10 @@ pub fn serve_browsers(
     listener: Listener,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let answer = move |request: Request<Incoming>| answer(request.map(body::streamed));
+    let answer = move |request: Request<Incoming>| {
+        let answer = Arc::clone(&answer);
+        announcing_close(request, move |request| answer(request))
+    };
     Box::pin(async move {
         let server = Server::new(Arc::clone(&world), Duration::from_secs(1), LIMITS);
         let serve = |socket, permit| {

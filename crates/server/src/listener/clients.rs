@@ -3,6 +3,7 @@
 use super::{
     Listener, Server, ShutdownSignal, builder, client,
     connection::{Limits, service},
+    early_response::announcing_close,
     hosts::HANDSHAKE_WITHIN,
     serve_until_end,
     timeouts::{InFlight, RequestCount, TimeoutStream},
@@ -140,7 +141,9 @@ pub fn serve_clients(
                             held,
                         });
                     }
-                    Arc::clone(&requests).answer(Arc::clone(&client), request.map(body::streamed))
+                    let requests = Arc::clone(&requests);
+                    let client = Arc::clone(&client);
+                    announcing_close(request, move |request| requests.answer(client, request))
                 };
                 let served = {
                     let made = builder.serve_connection_with_upgrades(

@@ -16,6 +16,7 @@ mod browsers;
 mod clients;
 mod connection;
 mod direct;
+mod early_response;
 mod hosts;
 mod peers;
 mod quota;
@@ -29,7 +30,6 @@ use crate::{Surface, grpc::GrpcRouter, host::Host, idempotency::handle_from};
 use connection::{Limits, builder, connection, serve_until_end};
 use hyper::{Request, body::Incoming};
 use hyper_util::server::graceful::GracefulConnection;
-use outrigger_calls::body;
 use outrigger_command::supervise::is_short_of_open_files;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use socket2::{SockRef, TcpKeepalive};
@@ -132,7 +132,10 @@ pub fn serve_http(
     let connect = move |socket: Socket| {
         let (host, client) = (Arc::clone(&host), client(&socket));
         let answer = move |request: Request<Incoming>| {
-            handle_from(client, Arc::clone(&host), surface, request.map(body::streamed))
+            let host = Arc::clone(&host);
+            early_response::announcing_close(request, move |request| {
+                handle_from(client, host, surface, request)
+            })
         };
         connection(&builder, &world, socket, answer)
     };

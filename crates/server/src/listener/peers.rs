@@ -7,6 +7,7 @@
 use super::{
     Listener, Server, Socket, builder,
     connection::{Limits, service},
+    early_response::announcing_close,
     timeouts::{RequestCount, TimeoutStream},
 };
 use http::{HeaderValue, Request, Response, StatusCode, header};
@@ -51,7 +52,7 @@ pub fn serve_peers(
             (Arc::clone(&relay), Arc::clone(&upgrades), Arc::clone(&handler_world));
         async move {
             match Relay::is_peer_request(request.headers()) {
-                true => relay.answer(request.map(body::streamed)).await,
+                true => announcing_close(request, |request| relay.answer(request)).await,
                 false => upgrade(&upgrades, &*world, request),
             }
         }
