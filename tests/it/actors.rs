@@ -203,6 +203,28 @@ fn an_actor_is_deactivated_after_a_save_that_cannot_be_read() -> Result<()> {
 }
 
 #[test]
+fn a_fence_guards_the_save_of_an_actor() -> Result<()> {
+    let data = Folder::new("actors")?;
+    let (shop, _app) = host(Start::sidecar("shop"), data.path())?;
+    let lock = json!({"resourceId": "job", "lockOwner": "me", "expiryInSeconds": 600});
+    let held = shop.post("/v1.0-alpha1/lock/lockstore", &lock)?.json()["fencingToken"].to_string();
+    let path = "/v1.0/actors/Cart/7/state";
+    let change = br#"[{"operation": "upsert", "request": {"key": "a", "value": 1}}]"#;
+    for (token, status) in [("999999999", 412), (&*held, 204)] {
+        let fence = format!("lockstore/job;token={token}");
+        add(&shop, "7", 0)?;
+        assert_eq!(shop.send("PUT", path, &[("if-fence", &fence)], change)?.status, status);
+        // A refused save deactivates the actor.
+        add(&shop, "7", 0)?;
+        let with_query = format!("{path}?metadata.ifFence={fence}");
+        assert_eq!(shop.send("PUT", &with_query, &[], change)?.status, status);
+        add(&shop, "7", 0)?;
+        assert_eq!(shop.get(&format!("{path}/a"))?.text() == "1", status == 204);
+    }
+    Ok(())
+}
+
+#[test]
 fn a_key_keeps_its_slashes() -> Result<()> {
     let data = Folder::new("actors")?;
     let (shop, _app) = host(Start::sidecar("shop"), data.path())?;

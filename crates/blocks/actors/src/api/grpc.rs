@@ -89,10 +89,12 @@ async fn get(
 }
 
 async fn save(x: Call, request: Request<pb::ExecuteActorStateTransactionRequest>) -> Answer<()> {
+    let fences = outrigger_state::api::header_fences(&x.host, request.metadata().as_ref());
     let pb::ExecuteActorStateTransactionRequest { actor_type, actor_id, operations } =
         request.into_inner();
     let refused = |fault| operation::refused_save(&x.host, (&actor_type, &actor_id), fault);
     let scope = store::open(&x.host, &x.trace, (&actor_type, &actor_id)).map_err(refused)?;
+    let fences = fences.map_err(refused)?;
     let change = |it: pb::TransactionalActorStateOperation| {
         let value = is_upsert(&it.operation_type, &it.key)?
             .then(|| (it.value.unwrap_or_default().value.into(), None));
@@ -100,7 +102,8 @@ async fn save(x: Call, request: Request<pb::ExecuteActorStateTransactionRequest>
     };
     let changes = operations.into_iter().map(change).collect::<Result<_, _>>().map_err(refused)?;
     Ok(Response::new(
-        operation::save(&x.host, scope, (&actor_type, &actor_id), changes, x.deadline).await?,
+        operation::save(&x.host, scope, (&actor_type, &actor_id), changes, fences, x.deadline)
+            .await?,
     ))
 }
 

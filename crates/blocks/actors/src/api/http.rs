@@ -105,6 +105,7 @@ async fn save(
     let [actor_type, id] = request.path()?;
     let refused = |fault| operation::refused_save(x.host, (&actor_type, &id), fault);
     let scope = store::open(x.host, x.trace, (&actor_type, &id)).map_err(refused)?;
+    let fences = scope.fences_of(x).map_err(refused)?;
     let change = |ActorOperation { operation, request, .. }: ActorOperation<'_>| {
         let ActorChange { key, value, etag, metadata, .. } = request.unwrap_or_default();
         let (key, etag) = (key.unwrap_or_default(), etag.filter(|it| !it.is_empty()));
@@ -126,7 +127,9 @@ async fn save(
         .await
         .and_then(|all| all.into_iter().map(change).collect())
         .map_err(refused)?;
-    operation::save(x.host, scope, (&actor_type, &id), changes, x.deadline).await.map(|()| Empty)
+    operation::save(x.host, scope, (&actor_type, &id), changes, fences, x.deadline)
+        .await
+        .map(|()| Empty)
 }
 
 async fn get(

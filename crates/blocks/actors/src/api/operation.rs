@@ -258,6 +258,7 @@ pub(super) async fn save(
     scope: Scope<'_>,
     actor: Actor<'_>,
     changes: Vec<Change>,
+    mut fences: Vec<Fence>,
     deadline: Deadline,
 ) -> Result<(), Fault> {
     let actors = &find(host)?.actors;
@@ -273,14 +274,15 @@ pub(super) async fn save(
             held.map(|(is_owned, _)| is_owned)
                 .map_err(|fault| Fault::new(&codes::STATE_SAVE, format!("{what}: {fault}")))
         };
-        let (fences, unchanged) = match &ownership {
+        let (slot, unchanged) = match &ownership {
             // Another system cannot check the condition in its commit.
             _ if !scope.is_in(space) => {
                 is_owned().await?.then(Default::default).ok_or_else(replaced)?
             }
-            Ownership::Slot(fence) => (vec![Fence::clone(fence)], None),
-            Ownership::Claim(key, revision) => (Vec::new(), Some((key.clone(), *revision))),
+            Ownership::Slot(fence) => (Some(Fence::clone(fence)), None),
+            Ownership::Claim(key, revision) => (None, Some((key.clone(), *revision))),
         };
+        fences.extend(slot);
         match Box::pin(scope.apply(changes, fences, unchanged, deadline)).await {
             Err(fault) if fault.effect() == Some(Effect::Unknown) => {
                 Err(recoded(&codes::STATE_SAVE, what, &fault).with_effect(Effect::Unknown))

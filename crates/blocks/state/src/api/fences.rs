@@ -80,7 +80,10 @@ impl StateStore<'_> {
 }
 
 /// The fences in HTTP headers or gRPC metadata.
-pub(super) fn header_fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fault> {
+///
+/// # Errors
+/// If one is malformed or has a wrong name, or if there are too many.
+pub fn header_fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fault> {
     let mut all = fences(host, headers)?;
     for (name, value) in headers.iter().filter(|(name, _)| *name != names::IF_FENCE) {
         let name = name.as_str();

@@ -20,7 +20,7 @@ mod search;
 mod telemetry;
 
 pub use cached::CachedComponent;
-pub use fences::refuse_fences;
+pub use fences::{header_fences, refuse_fences};
 pub use grpc::save_items;
 pub use http::{save_json, transact_with};
 pub use operation::{CAPABILITIES as STATE_CAPABILITIES, StateComponent};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Space;
-use outrigger_server::{Host, errors::Fault, trace::Trace};
+use outrigger_server::{Host, errors::Fault, http::Exchange, trace::Trace};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// The most entries of a page.
@@ -97,6 +97,14 @@ impl<'a> Scope<'a> {
             Some((data, content_type)) => self.0.set(key, data, content_type, options),
             None => self.0.delete(key, options),
         }
+    }
+
+    /// Makes the fences in the query of `x` conditions of the write, and returns those of its headers.
+    ///
+    /// # Errors
+    /// As the state API.
+    pub fn fences_of(&self, x: &Exchange<'_>) -> Result<Vec<Fence>, Fault> {
+        self.0.fences_of(x)
     }
 
     /// Applies `changes` atomically, if the fences hold and the key `unchanged` of the key space has that revision.
