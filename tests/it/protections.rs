@@ -1,5 +1,8 @@
-//! Protections behind a real gateway: stored responses stay with their user, and no reload opens a guarded route.
+//! Protections in a running system: stored responses stay with their user, and neither a slip nor a reload opens a door.
 #![cfg(test)]
+
+mod doors;
+mod slips;
 
 use crate::gateway::guarded;
 use anyhow::Result;

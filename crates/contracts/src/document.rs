@@ -130,7 +130,11 @@ impl<'a> Reader<'a> {
     }
 
     fn check_spelling(&self, at: At<'a>, keywords: &str) -> Result<(), String> {
-        if self.is_whole { Ok(()) } else { typos::check(at.value, keywords) }
+        if self.is_whole {
+            Ok(())
+        } else {
+            typos::check(at.value, keywords).map_err(crate::bounded)
+        }
     }
 
     fn operation(

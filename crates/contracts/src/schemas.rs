@@ -80,7 +80,7 @@ impl<'a> Importer<'a> {
             }
         }
         if self.refuses_typos {
-            typos::check(schema.value, typos::OF_SCHEMA)?;
+            typos::check(schema.value, typos::OF_SCHEMA).map_err(crate::bounded)?;
         }
         for (keyword, at) in schema.members() {
             let is_in = |list: &str| list.split(' ').any(|one| one == keyword);

@@ -17,16 +17,22 @@ pub(crate) const OF_INPUT: &str = "required schema content";
 /// Words in their own right that are close to a keyword.
 const HARMLESS: [&str; 6] = ["cost", "num", "href", "xref", "context", "xtype"];
 
+/// A key that was meant as a keyword.
+#[derive(Debug, thiserror::Error)]
+#[error("{key} checks nothing: write {keyword}, or x-{key} if it is an extension")]
+pub(crate) struct Typo<'a> {
+    key: &'a str,
+    keyword: &'a str,
+}
+
 /// Refuses a key of `object` that is a near miss of one of `keywords`.
-pub(crate) fn check(object: &Value, keywords: &str) -> Result<(), String> {
+pub(crate) fn check<'a>(object: &'a Value, keywords: &'a str) -> Result<(), Typo<'a>> {
     for (key, value) in object.as_object().into_iter().flatten() {
         let Some(keyword) = meant(key, keywords) else { continue };
         // In a schema, `required: true` means nothing however it is spelt.
         let is_void = keyword == "required" && keywords == OF_SCHEMA && !value.is_array();
         if object.get(keyword).is_none() && !is_void {
-            return Err(crate::bounded(format_args!(
-                "{key} checks nothing: write {keyword}, or x-{key} if it is an extension"
-            )));
+            return Err(Typo { key, keyword });
         }
     }
     Ok(())

@@ -87,6 +87,8 @@ pub use load::{
 pub use manifest::{Manifest, manifests};
 pub use mention::Mentions;
 pub use metadata_keys::{MetadataKey, MetadataKeys, Support};
+#[cfg(any(test, feature = "slips"))]
+pub use protection::slips;
 pub use render::{excerpt, render};
 pub use resiliency::{
     ActorTarget, AppTarget, BUILT_IN_POLICIES, BreakerPolicy, BreakerScope, BulkheadPolicy,

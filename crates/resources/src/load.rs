@@ -332,7 +332,7 @@ impl Tree {
                 report.error(codes::PROTECTION_SKIPPED, self.root.position, message);
             }
         }
-        resource.filter(|_| self.is_valid)
+        if self.is_valid { resource } else { None }
     }
 }
 

@@ -33,6 +33,7 @@ const SLOW: &[(&str, &[&str])] = &[
             "once::javascript_on_three_nodes",
             "once::python_on_three_nodes",
             "protections::a_thousand_reloads_open_nothing",
+            "protections::slips::no_slip_opens_a_door",
             // Seven runtimes under load must recover within a set time, which takes the release build.
             "outages::every_block_outlasts_faults_of_machines_and_networks",
         ],

@@ -90,7 +90,7 @@ impl Protections {
 /// The first protective setting among `settings` that `node` holds at any depth, as a key or as the name of a metadata entry.
 pub(super) fn held_by(node: &Node, settings: &[&'static Setting]) -> Option<&'static Setting> {
     node.find_below(&|entry| {
-        let entry_name = entry.node.text().filter(|_| entry.key == "name");
+        let entry_name = if entry.key == "name" { entry.node.text() } else { None };
         let is_held = |setting: &&Setting| {
             let has_key =
                 setting.key().eq_ignore_ascii_case(&entry.key) && !setting.has_ordinary_key();

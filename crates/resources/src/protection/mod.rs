@@ -19,6 +19,8 @@ mod items;
 pub(crate) mod keys;
 pub(crate) mod lists;
 pub(crate) mod skipped;
+#[cfg(any(test, feature = "slips"))]
+pub mod slips;
 mod values;
 
 pub(crate) use items::Item;

@@ -4,9 +4,8 @@
 
 mod reference;
 mod sample;
-mod slips;
 
-use crate::{Severity, protection::Form};
+use crate::{Severity, protection::Form, slips::Slip};
 use proptest::prelude::{ProptestConfig, any};
 use sample::{Outcome, samples};
 
@@ -17,7 +16,7 @@ fn the_right_files_load_and_each_setting_has_an_effect() {
         let right = sample.read(&sample.document.to_string());
         assert!(matches!(right, Outcome::Means(_)), "{name}: {right:?}");
         // Otherwise a slip could lose the setting without this test noticing.
-        assert_ne!(sample.read(&slips::without(&sample).0.to_string()), right, "{name}");
+        assert_ne!(sample.read(&sample.without().0.to_string()), right, "{name}");
     }
 }
 
@@ -27,8 +26,10 @@ fn a_list_is_understood_however_it_is_written() {
         samples().into_iter().filter(|sample| matches!(sample.setting.form, Form::List(_)))
     {
         let right = sample.read(&sample.document.to_string());
-        for text in slips::other_spellings(&sample) {
-            assert_eq!(sample.read(&text), right, "{text}");
+        let spellings = sample.other_spellings();
+        assert!(!spellings.is_empty(), "{}", sample.name());
+        for Slip { file, .. } in spellings {
+            assert_eq!(sample.read(&file), right, "{file}");
         }
     }
 }
@@ -37,17 +38,17 @@ proptest::proptest! {
     #![proptest_config(ProptestConfig { cases: 3, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_slip_leaves_a_door_open(seed in any::<u16>()) {
+    fn a_slip_is_refused_or_changes_nothing(seed in any::<u16>()) {
         let mut open = Vec::new();
         let mut tried = 0;
         for (index, sample) in samples().iter().enumerate() {
             let right = sample.read(&sample.document.to_string());
-            for (slip, text) in slips::all(sample, usize::from(seed) + index) {
+            for Slip { what, file } in sample.slips(usize::from(seed) + index) {
                 tried += 1;
-                match sample.read(&text) {
+                match sample.read(&file) {
                     Outcome::Refused(issue) => assert!(issue.origin.line > 0 && !issue.remedy.is_empty(), "{issue:?}"),
                     outcome if outcome == right => {}
-                    _ => open.push(format!("{}: {slip}", sample.name())),
+                    _ => open.push(format!("{}: {what}", sample.name())),
                 }
             }
         }

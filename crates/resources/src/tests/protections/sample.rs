@@ -2,22 +2,12 @@
 
 use crate::{
     Body, Configuration, Issue, Settings, Severity, check_together,
-    protection::{Form, Item, RUN_FILE, Setting, declared},
+    protection::{Form, Item, RUN_FILE, declared},
     run_file,
+    slips::{Sample, pointer_of, slot},
 };
 use serde_json::{Value, json};
 use std::path::Path;
-
-/// A right document with one setting to try.
-pub(super) struct Sample {
-    pub(super) owner: String,
-    pub(super) setting: &'static Setting,
-    pub(super) document: Value,
-    /// The JSON pointer of the setting's value.
-    pub(super) pointer: String,
-    /// Whether the setting is a metadata entry of a component.
-    pub(super) is_entry: bool,
-}
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Outcome {
@@ -67,23 +57,6 @@ fn skeleton(kind: &str) -> Value {
 
 fn yaml(text: &str) -> Value {
     crate::plain_value(text).unwrap()
-}
-
-fn pointer_of(setting: &Setting) -> String {
-    format!("/{}", setting.path.replace("[]", ".0").replace('*', "shop").replace('.', "/"))
-}
-
-/// The value at `pointer`, which is made if it is not there.
-pub(super) fn slot<'v>(document: &'v mut Value, pointer: &str) -> &'v mut Value {
-    pointer.split('/').skip(1).fold(document, |value, key| match key.parse::<usize>() {
-        Ok(index) => {
-            if value.is_null() {
-                *value = json!([null]);
-            }
-            &mut value[index]
-        }
-        Err(_) => &mut value[key],
-    })
 }
 
 pub(super) fn samples() -> Vec<Sample> {
@@ -137,10 +110,6 @@ pub(super) fn samples() -> Vec<Sample> {
 }
 
 impl Sample {
-    pub(super) fn name(&self) -> String {
-        format!("{} {}", self.owner, self.setting.path)
-    }
-
     /// Reads `text` as the runtime reads a file of this sample's kind. No secret and no variable exists.
     pub(super) fn read(&self, text: &str) -> Outcome {
         let file = Path::new("/system/file.yaml");

@@ -1,43 +1,52 @@
 //! The kinds of slips that people make in YAML, each as a change of a right file.
 
-use super::sample::{Sample, slot};
+use super::{Sample, Slip, parent, slot};
 use crate::protection::{Empty, Form, Item, RUN_FILE};
 use serde_json::{Value, json};
 
-/// What the slip is, and the file with it.
-type Slip = (String, String);
+impl Sample {
+    /// Each kind of slip that fits the setting. `seed` chooses the letters that are mistyped.
+    #[must_use]
+    pub fn slips(&self, seed: usize) -> Vec<Slip> {
+        let mut slips = [wrong_keys(self, seed), wrong_values(self), wrong_places(self)].concat();
+        if self.is_entry {
+            slips.extend(wrong_references(self));
+        }
+        // Scopes only take away from what a document offers, so nothing opens if the whole document is skipped. A route that
+        // names a skipped policy is refused.
+        if self.owner != RUN_FILE && self.owner != "RoutePolicy" && self.setting.path != "scopes" {
+            slips.extend(wrong_documents(self, seed));
+        }
+        slips
+    }
 
-pub(super) fn all(sample: &Sample, seed: usize) -> Vec<Slip> {
-    let mut slips = [wrong_keys(sample, seed), wrong_values(sample), wrong_places(sample)].concat();
-    if sample.is_entry {
-        slips.extend(wrong_references(sample));
+    /// The other ways to write the setting, if it is a list. They all mean the same.
+    #[must_use]
+    pub fn other_spellings(&self) -> Vec<Slip> {
+        let (_, list) = self.without();
+        let (Form::List(_), Some(items)) = (self.setting.form, list.as_array()) else {
+            return Vec::new();
+        };
+        let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
+        let mut texts: Vec<_> = [",", ", ", ";", "\n", "\r\n"]
+            .map(|separator| items.join(separator) + separator)
+            .into();
+        texts.extend([
+            format!("[{}]", items.join(", ")),
+            list.to_string(),
+            format!("- {}", items.join("\n- ")),
+        ]);
+        let values = texts.iter().flat_map(|text| [json!(text), json!([text])]);
+        values.map(|value| self.with_value(&value.to_string())).collect()
     }
-    // Scopes only take away from what a document offers, so nothing opens if the whole document is skipped. A route that
-    // names a skipped policy is refused.
-    if sample.owner != RUN_FILE && sample.owner != "RoutePolicy" && sample.setting.path != "scopes"
-    {
-        slips.extend(wrong_documents(sample, seed));
+
+    fn with_value(&self, value: &str) -> Slip {
+        slip(format!("the value {value}"), with(&self.document, &self.pointer, value))
     }
-    slips
 }
 
-fn parent(pointer: &str) -> &str {
-    pointer.rsplit_once('/').map_or("", |(parent, _)| parent)
-}
-
-/// The document without the setting, and the setting's value.
-pub(super) fn without(sample: &Sample) -> (Value, Value) {
-    let mut document = sample.document.clone();
-    let value = slot(&mut document, &sample.pointer).take();
-    if sample.is_entry {
-        document["spec"]["metadata"].as_array_mut().unwrap().pop();
-    } else {
-        slot(&mut document, parent(&sample.pointer))
-            .as_object_mut()
-            .unwrap()
-            .remove(sample.setting.key());
-    }
-    (document, value)
+fn slip(what: impl Into<String>, file: String) -> Slip {
+    Slip { what: what.into(), file }
 }
 
 /// The file with the YAML text `value` at `pointer`.
@@ -73,21 +82,21 @@ fn wrong_keys(sample: &Sample, seed: usize) -> Vec<Slip> {
         format!("{key}\u{a0}"),
     ]);
     keys.extend(sample.setting.mistaken_for.iter().map(ToString::to_string));
-    let (rest, value) = without(sample);
+    let (rest, value) = sample.without();
     let mapping = parent(&sample.pointer);
     let file = |key: &str| match sample.is_entry {
         true => with(&sample.document, &format!("{mapping}/name"), &json!(key).to_string()),
         false => with(&rest, &format!("{mapping}/{key}"), &value.to_string()),
     };
-    keys.iter().map(|key| (format!("the key {key}"), file(key))).collect()
+    keys.iter().map(|key| slip(format!("the key {key}"), file(key))).collect()
 }
 
 fn wrong_values(sample: &Sample) -> Vec<Slip> {
     let setting = sample.setting;
     let mut values = Vec::new();
     // Beside a default that denies, an empty list grants less than the right one.
-    let mut siblings =
-        sample.document.pointer(parent(&sample.pointer)).unwrap().as_object().unwrap().values();
+    let mapping = sample.document.pointer(parent(&sample.pointer)).and_then(Value::as_object);
+    let mut siblings = mapping.into_iter().flat_map(|fields| fields.values());
     let is_shut_anyway = matches!(setting.form, Form::List(_) | Form::Sections)
         && siblings.any(|value| value == "deny");
     if setting.empty == Empty::Quoted {
@@ -114,10 +123,7 @@ fn wrong_values(sample: &Sample) -> Vec<Slip> {
     if setting.form == Form::TopicsByApp {
         values.extend(["'a=t;u,b=v'", "'a:t'", "'a=t b=u'", "'*='", "';'"]);
     }
-    values
-        .iter()
-        .map(|value| (format!("the value {value}"), with(&sample.document, &sample.pointer, value)))
-        .collect()
+    values.iter().map(|value| sample.with_value(value)).collect()
 }
 
 /// The pointers of all mappings in `value`.
@@ -138,7 +144,7 @@ fn mappings(value: &Value, pointer: &str) -> Vec<String> {
 /// The setting one level too far out, too far in under each of its siblings, and after a stray dash.
 fn wrong_places(sample: &Sample) -> Vec<Slip> {
     let key = sample.setting.key();
-    let (rest, value) = without(sample);
+    let (rest, value) = sample.without();
     let own = if sample.is_entry { "/spec/metadata" } else { parent(&sample.pointer) };
     let outer = parent(own.trim_end_matches("/0"));
     let mut slips = Vec::new();
@@ -149,17 +155,19 @@ fn wrong_places(sample: &Sample) -> Vec<Slip> {
         let is_valid_there = rest.pointer(&target).is_some()
             || MEANINGFUL_ELSEWHERE.iter().any(|end| target.ends_with(end));
         if is_near && !is_valid_there {
-            slips.push((format!("under {mapping}"), with(&rest, &target, &value.to_string())));
+            slips.push(slip(format!("under {mapping}"), with(&rest, &target, &value.to_string())));
         }
     }
     // The conditions of a route stay valid when a dash makes alternatives of them.
     if own.ends_with("/0") && !sample.pointer.contains("/matches") {
         let mut document = rest.clone();
-        slot(&mut document, parent(own)).as_array_mut().unwrap().push(json!({ key: value }));
-        slips.push(("a stray dash".to_owned(), document.to_string()));
+        if let Value::Array(items) = slot(&mut document, parent(own)) {
+            items.push(json!({ key: value }));
+        }
+        slips.push(slip("a stray dash", document.to_string()));
     }
     if own.is_empty() || sample.owner == RUN_FILE {
-        slips.push(("a stray ---".to_owned(), format!("{rest}\n---\n{}", json!({ key: value }))));
+        slips.push(slip("a stray ---", format!("{rest}\n---\n{}", json!({ key: value }))));
     }
     slips
 }
@@ -181,34 +189,17 @@ fn wrong_references(sample: &Sample) -> Vec<Slip> {
     let file = |entry| {
         with(&sample.document, parent(&sample.pointer), &format!("{{name: {name}, {entry}}}"))
     };
-    entries.map(|entry| (entry.to_owned(), file(entry))).into()
+    entries.map(|entry| slip(entry, file(entry))).into()
 }
 
 fn wrong_documents(sample: &Sample, seed: usize) -> Vec<Slip> {
     let document = &sample.document;
-    let mut slips = vec![("a dash before the document".to_owned(), format!("- {document}"))];
+    let mut slips = vec![slip("a dash before the document", format!("- {document}"))];
     for key in ["kind", "apiVersion"] {
-        for value in typos(document[key].as_str().unwrap(), seed)
-            .into_iter()
-            .chain(["v1".to_owned(), "null".to_owned()])
-        {
-            slips.push((format!("{key}: {value}"), with(document, &format!("/{key}"), &value)));
+        let Some(right) = document[key].as_str() else { continue };
+        for value in typos(right, seed).into_iter().chain(["v1".to_owned(), "null".to_owned()]) {
+            slips.push(slip(format!("{key}: {value}"), with(document, &format!("/{key}"), &value)));
         }
     }
     slips
-}
-
-/// Files with the setting, which is a list, in other spellings.
-pub(super) fn other_spellings(sample: &Sample) -> Vec<String> {
-    let list = without(sample).1;
-    let items: Vec<&str> = list.as_array().unwrap().iter().filter_map(Value::as_str).collect();
-    let mut texts: Vec<_> =
-        [",", ", ", ";", "\n", "\r\n"].map(|separator| items.join(separator) + separator).into();
-    texts.extend([
-        format!("[{}]", items.join(", ")),
-        list.to_string(),
-        format!("- {}", items.join("\n- ")),
-    ]);
-    let values = texts.iter().flat_map(|text| [json!(text), json!([text])]);
-    values.map(|value| with(&sample.document, &sample.pointer, &value.to_string())).collect()
 }
