@@ -19,7 +19,7 @@ pub struct Code {
 
 macro_rules! codes {
     ($($name:ident $id:literal $title:literal $cause:literal $remedy:literal)*) => {
-        $(pub(crate) const $name: &Code =
+        $(#[doc = $title] pub const $name: &Code =
             &Code { id: $id, title: $title, cause: $cause, remedy: $remedy };)*
 
         /// All codes of this crate, in order.

@@ -10,14 +10,12 @@ mod probe;
 
 use crate::{Table, matching::Entry, table::Site};
 use outrigger_resources::{
-    Issue, Origin, Severity,
+    Issue, Origin, Severity, codes,
     gateway::{GatewayResource, Match, PathMatch, Route, Rule, Spec},
     spellings::is_slip,
 };
 use probe::Probe;
 use std::collections::{BTreeMap, BTreeSet};
-
-const NOT_IN_FORCE: &str = "OUTR-0159";
 
 /// A rule with the document that it is in.
 #[derive(Clone, Copy)]
@@ -102,6 +100,11 @@ fn backends(rule: &Rule) -> impl Iterator<Item = &str> {
     rule.backends.iter().map(|backend| backend.name.trim_end_matches(".default"))
 }
 
+/// Whether `one` takes only some of the requests that a plain prefix with its path would take.
+fn is_part_of_its_prefix(one: &Match) -> bool {
+    one.kind == PathMatch::Exact || one.method.is_some()
+}
+
 impl<'a> Audit<'a> {
     fn new(table: &'a Table, own: &[&'a GatewayResource], others: &[&'a GatewayResource]) -> Self {
         let all = [own, others].concat();
@@ -180,18 +183,22 @@ impl<'a> Audit<'a> {
             .any(|(name, policy)| policy.is_restricted() && !used.contains(name.as_str()));
         (has_unused_policy || is_covered).then(|| Issue {
             severity: if has_unused_policy { Severity::Error } else { Severity::Warning },
-            code: NOT_IN_FORCE,
+            code: codes::NOT_IN_FORCE.id,
             origin: rule.origin.clone(),
             message: "the filters of this rule are empty, so no policy guards it".to_owned(),
             remedy: "Name its RoutePolicy in an ExtensionRef filter, or remove filters if the rule is meant to be open.".to_owned(),
         })
     }
 
-    /// Whether an open rule with the same placement and backend has a shorter prefix of this path.
+    /// Whether an open rule with the same placement and backend has a prefix that covers more than this match.
     fn is_below_open_rule(&self, written: Written<'_>, one: &Match) -> bool {
         let Some(open) = self.open_prefixes.get(&placement(written)) else { return false };
         let path = one.path.trim_start_matches('^').trim_end_matches('/');
-        path.match_indices('/').any(|(end, _)| {
+        let ends = path.match_indices('/').map(|(end, _)| end);
+        // An open rule has its own prefix among them.
+        let is_own_prefix_wider =
+            self.guard_of(written.rule).is_some() && is_part_of_its_prefix(one);
+        ends.chain(is_own_prefix_wider.then_some(path.len())).any(|end| {
             backends(written.rule).any(|backend| open.contains(&(backend, &path[..end])))
         })
     }
@@ -208,7 +215,7 @@ impl<'a> Audit<'a> {
         let name = &document.head.name;
         Some(Issue {
             severity: Severity::Error,
-            code: NOT_IN_FORCE,
+            code: codes::NOT_IN_FORCE.id,
             origin: rule.origin.clone(),
             message: format!(
                 "the policy {policy} guards nothing: no listener fits the parentRefs and hostnames of the route {name}"
@@ -248,7 +255,7 @@ impl<'a> Audit<'a> {
         let other = &winner.rule;
         Some(Issue {
             severity,
-            code: NOT_IN_FORCE,
+            code: codes::NOT_IN_FORCE.id,
             origin: guarded.rule.origin.clone(),
             message: format!(
                 "the route {} ({}) serves {path} without the policy {policy}",
@@ -273,7 +280,7 @@ impl<'a> Audit<'a> {
             return None;
         }
         let whereabouts = self.whereabouts(probe, other.route, place);
-        if !probe.gets_past_guard(winner, whereabouts == Whereabouts::Here) {
+        if !probe.gets_past_guard(winner, whereabouts) {
             return None;
         }
         let has_rewrite =

@@ -1,6 +1,6 @@
 //! [`Probe`]: a request that is made up to see whether it gets past a guard.
 
-use super::{Written, backends};
+use super::{Whereabouts, Written, backends, is_part_of_its_prefix};
 use crate::{
     matching::{Asked, Entry, canonical, pattern},
     table::Site,
@@ -37,6 +37,10 @@ fn start_of(one: &Match) -> &str {
         .trim_end_matches('/')
 }
 
+fn expression_of(one: &Match) -> Option<Regex> {
+    Regex::new(&format!("^(?:{})$", one.path)).ok()
+}
+
 /// A path that `one` matches, if one can be guessed.
 fn sample_path(one: &Match) -> Option<String> {
     let start = start_of(one);
@@ -44,7 +48,7 @@ fn sample_path(one: &Match) -> Option<String> {
         PathMatch::Exact => Some(one.path.clone()),
         PathMatch::Prefix => Some(format!("{start}{ANY_PATH}")),
         PathMatch::Regex => {
-            let expression = Regex::new(&format!("^(?:{})$", one.path)).ok()?;
+            let expression = expression_of(one)?;
             [ANY_PATH, "/1", ""]
                 .into_iter()
                 .map(|end| format!("{start}{end}"))
@@ -127,8 +131,9 @@ impl<'a> Probe<'a> {
     }
 
     /// Whether `winner` takes it to the guarded backend without the policy, and not as an exception that somebody has made.
-    /// A narrower rule is such an exception, and so is an equal one unless it is `at_same_host`.
-    pub(super) fn gets_past_guard(&self, winner: &Entry, at_same_host: bool) -> bool {
+    /// A narrower rule is such an exception, and so is an equal one at another host.
+    pub(super) fn gets_past_guard(&self, winner: &Entry, whereabouts: Whereabouts) -> bool {
+        let at_same_host = whereabouts == Whereabouts::Here;
         let own = self.guarded.rule;
         let other = &winner.rule.spec;
         let has_backend = backends(other).any(|name| backends(own).any(|own| own == name));
@@ -146,11 +151,20 @@ impl<'a> Probe<'a> {
         if other_start.len() < own_start.len() {
             return true;
         }
+        // As with `POST /orders` guarded beside an open `/orders`.
+        let takes_whole_prefix =
+            winner.spec.kind == PathMatch::Prefix && winner.spec.method.is_none();
+        if other_start == own_start && takes_whole_prefix && is_part_of_its_prefix(self.one) {
+            return whereabouts == Whereabouts::Astray;
+        }
         let is_equal = other_start == own_start
             && winner.spec.kind == self.one.kind
             && winner.spec.method == self.one.method;
-        // An expression has precedence over every prefix.
-        let overrules = winner.spec.kind == PathMatch::Regex && self.path.ends_with(ANY_PATH);
+        // An expression has precedence over every prefix. One that takes only one level below the guard is an exception.
+        let overrules = winner.spec.kind == PathMatch::Regex
+            && self.path.ends_with(ANY_PATH)
+            && expression_of(&winner.spec)
+                .is_some_and(|it| it.is_match(&format!("{}{ANY_PATH}", self.path)));
         at_same_host && (is_equal || overrules)
     }
 }
