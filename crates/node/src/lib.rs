@@ -71,6 +71,7 @@ use outrigger_resources::{Configuration, Issue, NameResolution, Tracing};
 use outrigger_server::{
     BodyMemory, Host, HostStatus, RegisteredNode, RegistryView, Shutdown,
     metrics::{Metrics, NodesReport, StoreReport},
+    middleware::MiddlewareContext,
     registry::forward::ForwardError,
     trace::{NoTelemetry, TelemetrySink},
     watch_standby, watch_store,
@@ -202,6 +203,13 @@ impl Node {
     /// The settings of the node.
     pub fn settings(&self) -> &NodeSettings {
         &self.settings
+    }
+
+    fn middleware_context(&self) -> MiddlewareContext {
+        MiddlewareContext {
+            world: Arc::clone(&self.world),
+            outbound: Arc::clone(self.invoker.outbound()),
+        }
     }
 
     /// Opens the data folder, or joins the process that holds it. Call it before adding apps. A failure is normally

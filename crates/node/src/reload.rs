@@ -284,11 +284,11 @@ fn watch(folders: &BTreeSet<PathBuf>, trigger: &Arc<Notify>) -> Option<Recommend
 }
 
 async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion) {
-    let wrong_names = node.check_names_again();
+    let errors_of_check = node.check_before_reload();
     // Merge the identical notices of apps that share a folder.
     let mut notices: BTreeMap<Notice, Vec<String>> = BTreeMap::new();
     for known in known {
-        let notice = match refresh(node, known, version, &wrong_names).await {
+        let notice = match refresh(node, known, version, &errors_of_check).await {
             Ok(None) => continue,
             // The error may come from a mix of two versions. The next round tells.
             Err(_) if !version.is_current() => continue,
@@ -334,7 +334,7 @@ async fn refresh(
     node: &Node,
     known: &mut Applied,
     version: &FilesVersion,
-    wrong_names: &[Issue],
+    errors_of_check: &[Issue],
 ) -> Result<Option<String>, Failure> {
     let settings = known.sidecar.settings();
     let loaded = node.resources.read(&settings.resources);
@@ -349,7 +349,7 @@ async fn refresh(
             .chain(&settings.configuration)
             .any(|path| issue.origin.file.starts_with(path))
     };
-    refuse_errors(&wrong_names.iter().filter(is_own).cloned().collect::<Vec<_>>())?;
+    refuse_errors(&errors_of_check.iter().filter(is_own).cloned().collect::<Vec<_>>())?;
     let mut changes = difference(&known.loaded.resources, &loaded.resources);
     if configuration != known.configuration {
         let later = after_restart(&known.configuration, &configuration);

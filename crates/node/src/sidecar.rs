@@ -29,8 +29,8 @@ use outrigger_resources::{
     AccessControl, Action, Configuration, Issue, Severity, system::is_unresolved,
 };
 use outrigger_server::{
-    AppConnection, HealthWatch, Host, HostParts, Settings, Surface, problems::Reported, serve_grpc,
-    serve_http, serve_metrics, watch_app, watch_outages,
+    AppConnection, HealthWatch, Host, HostParts, Registered, Settings, Surface, problems::Reported,
+    serve_grpc, serve_http, serve_metrics, watch_app, watch_outages,
 };
 use std::{
     fmt,
@@ -387,6 +387,13 @@ impl Sidecar {
         configuration: Configuration,
         loaded: &Loaded,
     ) -> bool {
+        for Registered { name, type_name, version, .. } in &built.components.registered {
+            tracing::info!(
+                scope = "dapr.runtime.processor",
+                app_id = self.app_id(),
+                "Component loaded: {name} ({type_name}/{version})"
+            );
+        }
         node.notice(built.notices.into_iter().map(Notice::plain));
         let milder = loaded.issues.iter().filter(|issue| issue.severity != Severity::Error);
         let milder = milder.chain(&built.issues);

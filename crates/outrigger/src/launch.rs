@@ -7,7 +7,7 @@ use outrigger_command::{
 };
 use outrigger_node::{
     Notice,
-    check::Subject,
+    check::{Strictness, Subject},
     find_resources, resources,
     settings::{
         Layers, Origin,
@@ -162,7 +162,8 @@ pub(crate) fn from_run_file(
     environment: &Environment,
     path: &Path,
 ) -> Result<Launch, Failure> {
-    let (file, issues) = run_file::load(path);
+    let (file, mut issues) = run_file::load(path);
+    Strictness::of(layers).apply(&mut issues);
     resources::check(&issues, |count| {
         let what = format!("the run file cannot be used: {count} mistakes");
         Failure::new("OUTR-0024", Exit::Usage, what).at(path.display())

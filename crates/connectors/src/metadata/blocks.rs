@@ -37,7 +37,10 @@ const STATE: &[MetadataKey] = &[
         "primaryEncryptionKey secondaryEncryptionKey",
         "the key that encrypts values, and one that only decrypts",
     ),
-    used("allowUnencrypted", "whether a component without keys may write to an encrypted store"),
+    used(
+        "allowUnencrypted",
+        "whether a component without a primary key may write to an encrypted store",
+    ),
     used("outboxPublishPubsub outboxPublishTopic", "where transactions publish their events"),
     embedded("durability", "`flush` (the default) or `relaxed`"),
     used("actorStateStore", "whether actors keep their state here, and not in `statestore`"),

@@ -35,7 +35,9 @@ pub(super) fn findings<'a>(
         Secrets { group, stores: stores.map(|store| (store.head.name.as_str(), store)).collect() };
     for resource in &group.loaded.resources {
         let Some(app) = group.user_of(resource) else { continue };
-        let secret = |store: &str, name: &str, key: &str| secrets.get(app, store, name, key);
+        let secret = |store: &str, name: &str, key: &str| {
+            secrets.get(app, store, name, key).map_err(|why| why.to_string())
+        };
         let env = |name: &str| {
             app.environment.get(name).or_else(|| environment.get(name)).map(str::to_owned)
         };
@@ -80,6 +82,15 @@ struct Secrets<'a> {
     stores: BTreeMap<&'a str, &'a Component>,
 }
 
+/// Why a reference leads to no secret.
+#[derive(Debug, thiserror::Error)]
+enum NoSecret {
+    #[error("there is no {what} {name:?}{}", near.as_ref().map(|near| format!(" (did you mean {near}?)")).unwrap_or_default())]
+    Unknown { what: &'static str, name: String, near: Option<String> },
+    #[error("the app {app} is not in the scopes of that store")]
+    OutOfScope { app: String },
+}
+
 impl Secrets<'_> {
     /// If `store` is the environment, the secrets that it lacks are variables that are not set.
     fn blame_environment(&self, store: Option<&str>, issues: &mut [Issue]) {
@@ -94,18 +105,25 @@ impl Secrets<'_> {
         }
     }
 
-    /// A field of a secret, or the sentence that [`resolve`] wants about why there is none.
-    fn get(&self, app: &AppSettings, store: &str, name: &str, key: &str) -> Result<String, String> {
-        let missing = |what: &str, name: &str, known: Vec<&str>| match nearest(name, known) {
-            Some(near) => format!("there is no {what} {name:?} (did you mean {near}?)"),
-            None => format!("there is no {what} {name:?}"),
+    /// A field of a secret.
+    fn get(
+        &self,
+        app: &AppSettings,
+        store: &str,
+        name: &str,
+        key: &str,
+    ) -> Result<String, NoSecret> {
+        let missing = |what, name: &str, known: Vec<&str>| NoSecret::Unknown {
+            what,
+            name: name.to_owned(),
+            near: nearest(name, known).map(str::to_owned),
         };
         let component = self
             .stores
             .get(store)
             .ok_or_else(|| missing("secret store", store, self.stores.keys().copied().collect()))?;
         if !app.id.is_empty() && !component.head.applies_to(&app.id, None) {
-            return Err(format!("the app {} is not in the scopes of that store", app.id));
+            return Err(NoSecret::OutOfScope { app: app.id.clone() });
         }
         let Some(Ok(file)) = self.group.local_secrets.get(store) else {
             return Ok(NOT_KNOWN.to_owned());
@@ -127,6 +145,7 @@ fn setting_findings(component: &Component, mut values: BTreeMap<String, String>)
     let served = if is_external { ServedBy::Connector } else { ServedBy::Embedded };
     let mut issues =
         metadata::keys(&component.type_name, &component.version, served).check(&settings);
+    issues.extend(encryption::unfinished_switch(component, &settings));
     values.retain(|_, value| value != NOT_KNOWN);
     let settings = Settings::new(component, &values);
     issues.extend(settings.topic_scopes().err());

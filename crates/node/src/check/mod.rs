@@ -1,12 +1,14 @@
 //! Reads the files of a system without starting it, and without connecting to anything.
 //!
 //! [`check`] finds what shows without building the components. A running node needs only the part that no single app can see, and
-//! repeats that at each reload (`running.rs`).
+//! repeats that at each reload (`running.rs`). With `--strict-resources` it runs the whole check.
 
 mod components;
 mod running;
+mod strictness;
 
 pub(crate) use running::{Watched, list_as_problem, refuse_errors};
+pub use strictness::Strictness;
 
 use crate::{
     BLOCKS,
@@ -61,38 +63,35 @@ pub struct Checked {
 
 /// Checks the files of `subject`.
 pub fn check(subject: &Subject, environment: &Environment, context: &MiddlewareContext) -> Checked {
-    let files = Files::read(subject, environment, &Cache::new(true));
-    let system = files.system();
-    let mut findings = Vec::new();
-    let mut documents = BTreeSet::new();
-    for (configuration, issues) in files.configurations.values() {
-        documents.extend(&configuration.origins);
-        findings.extend(issues.iter().cloned());
-    }
-    for group in &files.groups {
-        documents.extend(group.loaded.written().map(|resource| &resource.origin));
-        findings.extend(group.loaded.issues.iter().cloned());
-    }
+    check_with(Strictness::Lenient, subject, environment, context)
+}
+
+/// Checks the files of `subject` for a start with this strictness.
+pub fn check_with(
+    strictness: Strictness,
+    subject: &Subject,
+    environment: &Environment,
+    context: &MiddlewareContext,
+) -> Checked {
+    let files = Files::read(subject, strictness, environment, &Cache::new(true));
+    let configurations = files.configurations.values().flat_map(|(it, _)| &it.origins);
+    let resources = files.groups.iter().flat_map(|group| group.loaded.written());
+    let documents: BTreeSet<_> = resources.map(|it| &it.origin).chain(configurations).collect();
+    let mut findings = files.findings_of_each_app(environment, context);
     // A refused document is missing from the rest, and each use of its name would be one more finding.
     if !files.has_errors() {
-        findings.extend(system.findings());
-        findings.extend(
-            files
-                .groups
-                .iter()
-                .flat_map(|group| components::findings(group, &files, environment, context)),
-        );
+        findings.extend(files.system().findings());
     }
     findings.extend(files.groups.iter().flat_map(|group| route_findings(group, context)));
-    findings.extend(subject.apps.iter().flat_map(|app| token_findings(environment, app)));
     system::sort(&mut findings);
+    strictness.apply(&mut findings);
     let mut in_force: Vec<_> = subject
         .apps
         .iter()
         .filter(|app| !app.id.is_empty() && app.gateway.is_none())
         .map(tokens)
         .collect();
-    in_force.splice(..0, system.in_force());
+    in_force.splice(..0, files.system().in_force());
     Checked { documents: documents.len(), findings, in_force }
 }
 
@@ -140,7 +139,12 @@ struct Group<'a> {
 }
 
 impl<'a> Files<'a> {
-    fn read(subject: &'a Subject, environment: &Environment, cache: &Cache) -> Self {
+    fn read(
+        subject: &'a Subject,
+        strictness: Strictness,
+        environment: &Environment,
+        cache: &Cache,
+    ) -> Self {
         let env = |name: &str| environment.get(name).map(str::to_owned);
         let mut configurations = BTreeMap::new();
         let mut by_paths = BTreeMap::<_, Vec<_>>::new();
@@ -159,26 +163,49 @@ impl<'a> Files<'a> {
             .into_iter()
             .map(|(paths, apps)| Group::new(apps, cache.read(paths), environment))
             .collect();
-        // A sidecar cannot know whether a subfolder is that of another app.
-        if subject.extent > Extent::Partial
-            || subject.apps.iter().all(|app| app.id.is_empty() || app.gateway.is_some())
-        {
+        let is_sidecar = subject.extent == Extent::Partial
+            && subject.apps.iter().any(|app| !app.id.is_empty() && app.gateway.is_none());
+        // A sidecar cannot know whether a subfolder is that of another app. If it is strict, only scopes can tell it so.
+        if !is_sidecar || strictness == Strictness::Strict {
             let read: BTreeSet<_> = subject.apps.iter().flat_map(|app| &app.resources).collect();
             for group in &mut groups {
                 let folders = group.apps[0].resources.iter().flat_map(|folder| subfolders(folder));
                 group.unread = folders
                     .filter(|it| !read.contains(it))
                     .flat_map(|it| outrigger_resources::load(&[it]).0)
+                    .filter(|it| {
+                        !is_sidecar
+                            || !matches!(it.body, Body::Gateway(_)) && group.user_of(it).is_some()
+                    })
                     .collect();
             }
         }
         Self { subject, groups, configurations }
     }
 
-    fn has_errors(&self) -> bool {
+    /// The issues that each file has alone.
+    fn issues(&self) -> impl Iterator<Item = &Issue> {
         let of_resources = self.groups.iter().flat_map(|group| &group.loaded.issues);
         let of_configurations = self.configurations.values().flat_map(|(_, issues)| issues);
-        of_resources.chain(of_configurations).any(|issue| issue.severity == Severity::Error)
+        of_resources.chain(of_configurations)
+    }
+
+    fn has_errors(&self) -> bool {
+        self.issues().any(|issue| issue.severity == Severity::Error)
+    }
+
+    /// What is wrong with the files, the components and the tokens of the apps, each taken alone.
+    fn findings_of_each_app(
+        &self,
+        environment: &Environment,
+        context: &MiddlewareContext,
+    ) -> Vec<Issue> {
+        let mut findings: Vec<_> = self.issues().cloned().collect();
+        for group in self.groups.iter().filter(|group| group.loaded.check().is_ok()) {
+            findings.extend(components::findings(group, self, environment, context));
+        }
+        findings.extend(self.subject.apps.iter().flat_map(|app| token_findings(environment, app)));
+        findings
     }
 
     fn configuration_of(&self, app: &'a AppSettings) -> &Configuration {
@@ -263,6 +290,10 @@ impl<'a> Group<'a> {
         group
     }
 
+    fn gateway(&self) -> Option<&'a AppSettings> {
+        self.apps.iter().copied().find(|app| app.gateway.is_some())
+    }
+
     /// The first of the apps that gets `resource`.
     fn user_of(&self, resource: &Resource) -> Option<&'a AppSettings> {
         self.apps
@@ -275,7 +306,7 @@ impl<'a> Group<'a> {
 /// What a gateway would say about the routes of `group`.
 fn route_findings(group: &Group<'_>, context: &MiddlewareContext) -> Vec<Issue> {
     let mut ids = BTreeSet::from([GATEWAY_ID]);
-    if let Some(gateway) = group.apps.iter().find(|app| app.gateway.is_some()) {
+    if let Some(gateway) = group.gateway() {
         ids = [gateway.id.as_str()].into();
     } else {
         // No gateway is known, so try each that the documents name.

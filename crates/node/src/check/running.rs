@@ -1,9 +1,9 @@
-//! The check of the names in a running node's files: before its apps start, and before each reload.
+//! The check of a running node's files: before its apps start, and before each reload.
 
-use super::{Files, Subject};
+use super::{Files, Strictness, Subject, route_findings};
 use crate::{Node, Notice, resources};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_resources::{Body, Issue, Origin, Severity};
+use outrigger_resources::{Body, Issue, Origin, Severity, system};
 use outrigger_server::{
     Host,
     problems::{self, ListedProblem, Reported},
@@ -25,10 +25,10 @@ impl Node {
     /// Looks up the names in the files of `subject`, which are the apps that will be added. Each reload does so again.
     ///
     /// # Errors
-    /// When a typo in a name would leave something open.
+    /// When a typo in a name would leave something open, and with `--strict-resources` for any warning.
     pub fn check_names(&self, subject: Subject) -> Result<(), Failure> {
         self.watched().subject = subject;
-        let (findings, has_invalid_files) = self.look_up_names();
+        let (findings, has_invalid_files) = self.check_files();
         // The start fails for those files, with a better message than that a name in them is missing.
         if has_invalid_files {
             return Ok(());
@@ -39,8 +39,8 @@ impl Node {
     }
 
     /// The same before a reload. Returns the errors, each of which holds up the apps that read its file.
-    pub(crate) fn check_names_again(&self) -> Vec<Issue> {
-        let (findings, has_invalid_files) = self.look_up_names();
+    pub(crate) fn check_before_reload(&self) -> Vec<Issue> {
+        let (findings, has_invalid_files) = self.check_files();
         let (errors, others): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|issue| issue.severity == Severity::Error);
         if !has_invalid_files {
@@ -51,10 +51,23 @@ impl Node {
     }
 
     /// The findings, and whether documents are missing from them for errors of their own.
-    fn look_up_names(&self) -> (Vec<Issue>, bool) {
+    fn check_files(&self) -> (Vec<Issue>, bool) {
         let subject = self.watched().subject.clone();
-        let files = Files::read(&subject, &self.environment, &self.resources);
-        (files.system().findings(), files.has_errors())
+        let strictness = self.settings.strictness;
+        let files = Files::read(&subject, strictness, &self.environment, &self.resources);
+        let mut findings = files.system().findings();
+        if strictness == Strictness::Strict {
+            // Building the apps would report these too, but only when it is too late to refuse.
+            let context = self.middleware_context();
+            let mut of_building = files.findings_of_each_app(&self.environment, &context);
+            for group in files.groups.iter().filter(|group| group.gateway().is_some()) {
+                of_building.extend(route_findings(group, &context));
+            }
+            findings.extend(of_building.into_iter().filter(|it| it.severity != Severity::Note));
+            system::sort(&mut findings);
+            strictness.apply(&mut findings);
+        }
+        (findings, files.has_errors())
     }
 
     /// Queues a notice for each finding that is new.
@@ -93,7 +106,7 @@ impl Node {
 /// Fails if there is an error among `findings`.
 pub(crate) fn refuse_errors(findings: &[Issue]) -> Result<(), Failure> {
     resources::check(findings, |count| {
-        Failure::new("OUTR-0016", Exit::Usage, format!("{count} protections would not be in force"))
+        Failure::new("OUTR-0016", Exit::Usage, format!("the files have {count} mistakes"))
     })
 }
 

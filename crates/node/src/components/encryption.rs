@@ -3,7 +3,7 @@
 use super::{Builder, backend::Backend};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::Deadline;
-use outrigger_resources::{Component, Issue, Settings, Severity, ValueSource};
+use outrigger_resources::{Component, Issue, Settings, Severity, ValueSource, codes};
 use outrigger_state::{Encryption, EncryptionKey, EncryptionMark, api::StateComponent};
 use std::{sync::Arc, time::Duration};
 
@@ -28,20 +28,7 @@ impl Builder<'_> {
         backend: Backend,
     ) -> Result<Encryption, Failure> {
         let [primary, secondary] = keys(component, settings)?;
-        let name = &component.head.name;
-        if primary.is_some() && settings.switch(ALLOW_UNENCRYPTED)? == Some(true) {
-            let why = "the store has a primaryEncryptionKey; remove one of the two entries";
-            return Err(settings.unusable(ALLOW_UNENCRYPTED, why).into());
-        }
-        if primary.is_none() && secondary.is_some() {
-            self.issues.push(Issue {
-                severity: Severity::Warning,
-                code: "OUTR-0159",
-                origin: component.origin.clone(),
-                message: format!("{name} has no primaryEncryptionKey: it reads encrypted values, and writes unencrypted ones"),
-                remedy: "Finish switching encryption on or off.".to_owned(),
-            });
-        }
+        self.issues.extend(unfinished_switch(component, settings));
         Ok(Encryption { primary, secondary, is_external: backend == Backend::External })
     }
 
@@ -55,7 +42,7 @@ impl Builder<'_> {
     ) -> Result<(), Failure> {
         let name = &component.head.name;
         // A shard has no keys of its own: its sharded store has them, and the mark.
-        if allows_unencrypted || self.shards.contains(name) {
+        if self.shards.contains(name) {
             return Ok(());
         }
         let Some(state) = self.built.of::<StateComponent>().get(name) else { return Ok(()) };
@@ -67,6 +54,9 @@ impl Builder<'_> {
             name,
         );
         if state.encryption.primary.is_none() && state.encryption.secondary.is_none() {
+            if allows_unencrypted {
+                return Ok(());
+            }
             let before = self.previous.and_then(|all| all.of::<StateComponent>().get(name));
             if before.is_some_and(|before| before.encryption.primary.is_some()) {
                 return Err(keys_missing(component));
@@ -104,7 +94,34 @@ pub(crate) fn keys(
             .map(Some)
             .ok_or_else(|| settings.unusable(setting, why))
     });
-    Ok([primary?, secondary?])
+    let primary = primary?;
+    if primary.is_some() && settings.switch(ALLOW_UNENCRYPTED)? == Some(true) {
+        let why = "the store has a primaryEncryptionKey; remove one of the two entries";
+        return Err(settings.unusable(ALLOW_UNENCRYPTED, why));
+    }
+    Ok([primary, secondary?])
+}
+
+/// The warning for a store with only a secondary key. That is a step of switching encryption on or off, or else a slip.
+pub(crate) fn unfinished_switch(component: &Component, settings: &Settings<'_>) -> Option<Issue> {
+    let [primary, secondary] = KEY_SETTINGS;
+    let has_only_secondary =
+        component.entry(primary).is_none() && settings.text(secondary).is_some();
+    if !has_only_secondary || settings.switch(ALLOW_UNENCRYPTED) == Ok(Some(true)) {
+        return None;
+    }
+    let name = &component.head.name;
+    Some(Issue {
+        severity: Severity::Warning,
+        code: codes::NOT_IN_FORCE.id,
+        origin: component.origin.clone(),
+        message: format!(
+            "{name} has no {primary}: it reads encrypted values, and writes unencrypted ones"
+        ),
+        remedy: format!(
+            "Give it one, or set {ALLOW_UNENCRYPTED} to true while you switch encryption on or off."
+        ),
+    })
 }
 
 fn keys_missing(component: &Component) -> Failure {

@@ -81,10 +81,7 @@ pub(crate) fn compile_routes(
 impl Builder<'_> {
     pub(super) fn add_gateway(&mut self, loaded: &Loaded) -> Result<(), Failure> {
         let Some(settings) = &self.app.gateway else { return Ok(()) };
-        let context = MiddlewareContext {
-            world: Arc::clone(&self.node.world),
-            outbound: Arc::clone(self.node.invoker.outbound()),
-        };
+        let context = self.node.middleware_context();
         let previous = self.previous.and_then(Gateway::among);
         let AppSettings { id, namespace, .. } = self.app;
         let (table, issues) = compile_routes(

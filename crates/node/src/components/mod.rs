@@ -333,7 +333,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Logs a loaded component and lists it in `metadata`. `addresses` is set for an external component.
+    /// Lists a loaded component in `metadata`. `addresses` is set for an external component.
     fn register(
         &mut self,
         component: &Component,
@@ -342,11 +342,6 @@ impl Builder<'_> {
     ) {
         let (name, kind, version) =
             (&component.head.name, &component.type_name, &component.version);
-        tracing::info!(
-            scope = "dapr.runtime.processor",
-            app_id = self.app.id,
-            "Component loaded: {name} ({kind}/{version})"
-        );
         if let Some(link) = &self.plugged {
             self.connector_context(component).offer_ping(link, Link::ping);
         }

@@ -5,7 +5,7 @@ use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::metadata::ServedBy;
 use outrigger_resources::{Component, Configuration, Handler, Settings};
-use outrigger_server::middleware::{self, MiddlewareContext, Pipeline, Spec, TYPES};
+use outrigger_server::middleware::{self, Pipeline, Spec, TYPES};
 use std::sync::Arc;
 
 const BEFORE_APP: &str = "appHttpPipeline";
@@ -94,9 +94,7 @@ impl Builder<'_> {
             self.check_keys(component, &Settings::new(component, &settings), ServedBy::Connector)?;
             specs.push(Spec { name: name.clone(), type_name: type_name.clone(), settings });
         }
-        let outbound = Arc::clone(self.node.invoker.outbound());
-        let context = MiddlewareContext { world: Arc::clone(&self.node.world), outbound };
-        middleware::pipeline(specs, &context)
+        middleware::pipeline(specs, &self.node.middleware_context())
             .map_err(|(index, why)| refused(&handlers[index], place, &why))
     }
 }

@@ -364,6 +364,9 @@ pub static CATALOGUE: &[Setting] = &[
         "Where external component types are served from: the real system, the embedded \
               store, or (auto) the embedded store when nothing listens at a loopback address.",
     ),
+    switch("resources.strict", "strict-resources")
+        .default("false")
+        .help("Refuse a start or a reload for every warning about the files and the tokens."),
     switch("reload.enabled", "hot-reload")
         .default("true")
         .help("Follow changes of resource files without a restart."),

@@ -7,6 +7,7 @@ use super::{
     console::ConsoleSettings,
     data_dir,
 };
+use crate::check::Strictness;
 use outrigger_calls::without_secrets;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::build_features::POSTGRES;
@@ -27,6 +28,8 @@ pub struct NodeSettings {
     pub default_components: bool,
     /// Whether HTTP metrics have each request's path as a label, unless the configuration says otherwise.
     pub paths_as_labels: bool,
+    /// Whether a warning about the files refuses a start or a reload.
+    pub(crate) strictness: Strictness,
     /// Whether to follow changes of resource files.
     pub reload: bool,
     /// Time between full comparisons of resources.
@@ -350,6 +353,7 @@ impl NodeSettings {
             components: mode,
             default_components: true,
             paths_as_labels: false,
+            strictness: Strictness::of(layers),
             reload: layers.switch("reload.enabled"),
             reload_interval: layers.duration("reload.interval").unwrap_or_default().max(second),
             grace: layers.duration("shutdown.grace").unwrap_or_default(),

@@ -8,7 +8,7 @@ use outrigger_command::{
     output::{self, Column, OutputArgs, OutputFormat},
 };
 use outrigger_node::{
-    check::{Checked, GATEWAY_ID, Subject, check},
+    check::{Checked, GATEWAY_ID, Strictness, Subject, check_with},
     find_resources,
     settings::{Layers, app::AppSettings, flags::Flags},
 };
@@ -68,7 +68,7 @@ pub(super) fn run(args: CheckArgs, context: &Context) -> Outcome {
         ));
     }
     let (subject, issues) = system.subject(&layers, paths)?;
-    let checked = checked(&subject, issues, context);
+    let checked = checked(&subject, issues, &layers, context);
     if checked.documents == 0
         && checked.findings.is_empty()
         && subject.apps.iter().all(|app| app.id.is_empty())
@@ -142,8 +142,16 @@ impl SystemArgs {
 }
 
 /// Checks `subject`, whose run file has had the issues `of_run_file`.
-pub(super) fn checked(subject: &Subject, of_run_file: Vec<Issue>, context: &Context) -> Checked {
-    let mut checked = check(subject, &context.environment, &middleware_context(context));
+pub(super) fn checked(
+    subject: &Subject,
+    mut of_run_file: Vec<Issue>,
+    layers: &Layers,
+    context: &Context,
+) -> Checked {
+    let strictness = Strictness::of(layers);
+    let mut checked =
+        check_with(strictness, subject, &context.environment, &middleware_context(context));
+    strictness.apply(&mut of_run_file);
     checked.findings.splice(..0, of_run_file);
     if checked.findings.iter().any(|issue| issue.severity == Severity::Error) {
         // The start would be refused, so nothing would be in force.

@@ -340,7 +340,7 @@ fn resources(
     };
     // A runtime lists by itself a configuration that it was not given. Without one, assume a start with these same flags.
     subject.is_folder_only &= !running.is_empty();
-    let checked = check::checked(&subject, issues, context);
+    let checked = check::checked(&subject, issues, layers, context);
     let paths: BTreeSet<_> = subject.apps.iter().flat_map(|app| app.resources.clone()).collect();
     let shown: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
     let (found, _) = outrigger_resources::load(&Vec::from_iter(paths));

@@ -94,6 +94,31 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
 }
 
 #[test]
+fn a_guard_and_an_open_rule_may_share_a_prefix() {
+    let prefix = "path: {value: /admin}";
+    let expression = |text| format!("path: {{type: RegularExpression, value: '{text}'}}");
+    for (open, guarded, host, is_refused) in [
+        (prefix, "path: {value: /admin}, method: POST", "shop.example", false),
+        (prefix, "path: {value: /admin}, method: POST", "shpo.example", true),
+        (prefix, "path: {value: /admin}, method: POST", "office", false),
+        (prefix, "path: {value: /admin, type: Exact}", "shpo.example", true),
+        (&expression("/admin/[^/]+"), prefix, "shop.example", false),
+        (&expression("/admin/.*"), prefix, "shop.example", true),
+    ] {
+        let sandbox = Sandbox::new();
+        let routes = ROUTES.replace("backendRefs", &format!("matches: [{{{open}}}], backendRefs"));
+        sandbox.file("resources/routes.yaml", &routes);
+        sandbox.file(
+            "resources/private.yaml",
+            &GUARDED.replace(prefix, guarded).replace("shop.example", host),
+        );
+        let checked = stdout(&sandbox.output(&["check"]));
+        let expected = format!("errors: {}, warnings: 0", u8::from(is_refused));
+        assert!(checked.contains(&expected), "{open}, {guarded}, {host}: {checked}");
+    }
+}
+
+#[test]
 fn check_doctor_and_the_start_show_the_same_finding() {
     let sandbox = Sandbox::new();
     sandbox.file("dapr.yaml", RUN_FILE);
@@ -192,4 +217,50 @@ fn each_app_is_reloaded_or_refused_for_its_own_files() {
     running.until("policy new added");
     sandbox.file("billing/a.yaml", "---\n# a template\n");
     running.until("no resource left, and had the protection a");
+}
+
+#[test]
+fn strict_resources_refuses_what_is_otherwise_a_warning() {
+    let limit = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: a}, spec: {policies: {rateLimits: {a: {calls: 1, period: 60}}}}}";
+    let policy = "{apiVersion: dapr.io/v1alpha1, kind: WorkflowAccessPolicy, metadata: {name: a}}";
+    let run_file = format!("{RUN_FILE}owner: ann");
+    for (file, text, finding) in [
+        ("resources/a.yaml", "", "the file is empty"),
+        ("resources/a.yaml", limit, "has no unit"),
+        ("resources/more/a.yaml", policy, "subfolders are not read"),
+        ("dapr.yaml", &run_file, "owner"),
+    ] {
+        let sandbox = Sandbox::new();
+        sandbox.file("dapr.yaml", RUN_FILE);
+        sandbox.file(file, text);
+        let checked = stdout(&sandbox.output(&["check"]));
+        assert!(checked.contains("errors: 0") && checked.contains(finding), "{checked}");
+        assert_eq!(sandbox.output(&["check", "--strict-resources"]).status.code(), Some(10));
+        let start = ["run", "--ephemeral", "--strict-resources", "-f", "."];
+        let (code, log) = sandbox.start(&start).end();
+        assert!(code == 2 && log.contains(finding), "{log}");
+    }
+}
+
+#[test]
+fn strict_resources_holds_for_the_tokens_subfolders_and_reloads_of_a_sidecar() {
+    let sandbox = Sandbox::new();
+    let flags = ["--ephemeral", "--strict-resources", "--resources-path", "resources"];
+    let store = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: a}, spec: {type: state.in-memory, version: v1}}";
+    sandbox.file("resources/a.yaml", "---");
+    let refused = sandbox.command(&["sidecar"]).args(flags).env("DAPR_API_TOKEN", "").output();
+    assert!(stderr(&refused.unwrap()).contains("DAPR_API_TOKEN is empty"));
+
+    // The mistakes of a gateway, and the subfolders of other apps, are not a sidecar's.
+    let policy = "{apiVersion: dapr.io/v1alpha1, kind: WorkflowAccessPolicy, metadata: {name: p}, scopes: [billing]}";
+    sandbox.file("resources/route.yaml", GUARDED);
+    sandbox.file("resources/more/policy.yaml", policy);
+    let (_, log) = sandbox.start(&[&["sidecar", "--app-id=billing"], &flags[..]].concat()).end();
+    assert!(log.contains("subfolders are not read"), "{log}");
+    let (mut running, port) = sandbox.sidecar(&flags);
+    sandbox.file("resources/a.yaml", &store.replace("spec:", "onlyFor: [billing], spec:"));
+    running.until("the old ones stay in force");
+    assert_eq!(http(port, "GET", "/v1.0/state/a/key", "").status, 400);
+    sandbox.file("resources/a.yaml", store);
+    running.until("component a added");
 }

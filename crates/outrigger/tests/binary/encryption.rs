@@ -1,6 +1,6 @@
 //! Encrypted state: keys from a secret store, their rotation by a reload, and copies.
 
-use crate::harness::{Sandbox, get, http, set, stderr, stdout};
+use crate::harness::{Sandbox, eventually, get, http, set, stderr, stdout};
 use serde_json::json;
 use std::path::Path;
 
@@ -169,7 +169,12 @@ fn an_encrypted_store_starts_without_keys_only_on_purpose() {
         let (code, log) = sandbox.start(&[&start[..], &FLAGS].concat()).end();
         assert!(code != 0 && log.contains(KEYS_MISSING), "{kind}: {log}");
 
-        declare(&format!("{{name: secondaryEncryptionKey, value: {key}}}"));
+        let secondary = format!("{{name: secondaryEncryptionKey, value: {key}}}");
+        declare(&secondary);
+        saves();
+        assert!(stdout(&sandbox.output(&["check"])).contains("writes unencrypted ones"), "{kind}");
+        declare(&format!("{secondary}, {{name: allowUnencrypted, value: 'true'}}"));
+        assert!(sandbox.output(&["check"]).status.success(), "{kind}");
         saves();
         let reencrypt = ["state", "reencrypt", "statestore", "--app-id=app"];
         let done = sandbox.output(&[reencrypt, FLAGS].concat());
@@ -204,6 +209,23 @@ fn rotate_with_a_pending_write(keys: &[&str]) {
     let done =
         sandbox.output(&[&["state", "reencrypt", "db", "--app-id", "app"], &FLAGS[..]].concat());
     assert!(stderr(&done).contains("wait in a cache"), "{}{}", stdout(&done), stderr(&done));
+}
+
+#[test]
+fn a_running_runtime_without_keys_stops_writing_once_another_encrypts() {
+    let sandbox = Sandbox::new();
+    sandbox.file("keys.json", &format!(r#"{{"key": "{}"}}"#, "a1".repeat(16)));
+    sandbox.file("resources/keys.yaml", SECRETS);
+    declare(&sandbox, "statestore", &[]);
+    let (_plain, plain_port) = sandbox.sidecar(&[&FLAGS[..], &["--hot-reload=false"]].concat());
+    assert_eq!(set(plain_port, "a", "1"), 204);
+    declare(&sandbox, "statestore", &["key"]);
+    let (_encrypting, port) = sandbox.sidecar(&FLAGS);
+    assert_eq!(set(port, "b", "2"), 204);
+    eventually("a refused write", || set(plain_port, "a", "1") != 204);
+    eventually("the problem", || {
+        stdout(&sandbox.output(&["doctor"])).contains("writes to statestore are refused")
+    });
 }
 
 #[test]

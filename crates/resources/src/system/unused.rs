@@ -52,7 +52,7 @@ pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
                 {
                     (
                         format!("the configuration {name} restricts access, and is not in force"),
-                        "Name its file with --config, or as configFilePath in the run file.",
+                        "Name its file with --config, or as configFilePath in the run file. If it is for another app, keep it outside the resources.",
                     )
                 }
                 _ => continue,
