@@ -106,6 +106,14 @@ pub enum Cause {
 }
 
 impl Cause {
+    /// How many attempts a message has had that is given up for this cause, after `failed` earlier ones.
+    pub(crate) fn attempts(self, failed: u32) -> u32 {
+        match self {
+            Self::Dropped | Self::Exhausted | Self::Crashed => failed.saturating_add(1),
+            Self::Expired | Self::Damaged => failed,
+        }
+    }
+
     /// Its value in the metadata entry [`CAUSE`].
     #[must_use]
     pub fn word(self) -> &'static str {

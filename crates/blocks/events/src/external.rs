@@ -249,7 +249,7 @@ pub struct Redelivery {
 
 impl Redelivery {
     /// The least pause after `failed` attempts; `None` if no further one is allowed.
-    fn pause(&self, failed: u32) -> Option<Duration> {
+    pub(crate) fn pause(&self, failed: u32) -> Option<Duration> {
         let pause = self.pauses.iter().take(failed as usize).next_back();
         self.attempts_max.is_none_or(|max| failed < max).then(|| pause.copied().unwrap_or_default())
     }

@@ -78,6 +78,7 @@ mod dispatch;
 pub mod envelope;
 mod error;
 mod external;
+mod fate;
 mod forward;
 mod kept;
 mod lanes;

@@ -6,6 +6,7 @@ use crate::{
     consumers::{Consumer, Delivery, Subscriber, Verdict},
     dead_letter::{self, Cause, Provenance, clipped},
     error::SubscribeError,
+    fate::{Fate, Fates, History},
     ledger::Pending,
     publish,
     start_order::{StartOrder, in_turn},
@@ -17,7 +18,6 @@ use outrigger_kernel::{Deadline, TaskHandle, World, logical, within};
 use outrigger_keyspace::Record;
 use std::{
     any::Any,
-    collections::HashSet,
     panic::AssertUnwindSafe,
     sync::{
         Arc,
@@ -244,38 +244,35 @@ impl Dispatcher {
         let count = messages.len();
         self.in_flight_size.0 -= count;
         self.in_flight_size.1 -= size(&messages);
-        let leaving = self.consumers.is_leaving(&subscriber);
-        let (mut taken_back, mut unfinished) = (Vec::new(), HashSet::new());
+        let mut fates = Fates::new(&subscriber.options, self.consumers.is_leaving(&subscriber));
+        let mut taken_back = Vec::new();
         let mut judged = Vec::with_capacity(count);
         for (message, verdict) in messages.into_iter().zip(outcome.verdicts(count)) {
-            // After an unfinished earlier message of its key, a message is redelivered without counting the attempt.
-            let behind = match &message.key {
-                Some(key) if verdict != Verdict::Ack => !unfinished.insert(Arc::clone(key)),
-                _ => false,
+            let history = History {
+                key: message.key.as_ref(),
+                failed: message.failed,
+                crashes: self.suspects.as_ref().map_or(0, |all| all.crashes_of(&message)),
+                redelivery: None,
             };
-            let is_excused = verdict.is_failure() && (leaving || behind);
-            let verdict = if is_excused { Verdict::Release } else { verdict };
-            if verdict != Verdict::Release {
+            let fate = fates.decide(history, verdict, || self.start.shared.space.world().random());
+            if fate != Fate::Released {
                 judged.push(message.stamp);
             }
-            match verdict {
-                Verdict::Ack => {
+            match fate {
+                Fate::Handled => {
                     add(&self.start.counters.acked, 1);
                     self.clear_suspect(&message);
                     self.ledger.settle(&message);
                 }
-                Verdict::Release => taken_back.push(message),
-                Verdict::Crash { reason }
-                    if self.suspects.get_or_insert_default().crashed(&message)
-                        && subscriber.dead_letters.is_some() =>
-                {
-                    self.give_up(&subscriber, message, Cause::Crashed, &reason);
+                Fate::Released => taken_back.push(message),
+                Fate::Retried { pause, reason, has_crashed } => {
+                    if has_crashed {
+                        self.suspects.get_or_insert_default().crashed(&message);
+                    }
+                    self.park(message, pause, &reason);
                 }
-                Verdict::Retry { reason } | Verdict::Crash { reason } => {
-                    self.retry(&subscriber, message, &reason);
-                }
-                Verdict::Drop { reason } => {
-                    self.give_up(&subscriber, message, Cause::Dropped, &reason);
+                Fate::GivenUp { cause, reason } => {
+                    self.give_up(&subscriber, message, cause, &reason)
                 }
             }
         }
@@ -300,20 +297,15 @@ impl Dispatcher {
         }
     }
 
-    /// Schedules a retry after a failed attempt, or gives up if the retries are exhausted.
-    fn retry(&mut self, subscriber: &Subscriber, mut message: Pending, reason: &str) {
-        let (failed, retry) = (message.failed.saturating_add(1), &subscriber.options.retry);
-        if retry.max_retries.is_some_and(|max| failed > max) {
-            self.give_up(subscriber, message, Cause::Exhausted, reason);
-            return;
-        }
+    /// Records a failed attempt, and sets `message` aside for `pause`.
+    fn park(&mut self, mut message: Pending, pause: Duration, reason: &str) {
+        let failed = message.failed.saturating_add(1);
         add(&self.start.counters.retried, 1);
         let world = self.start.shared.space.world();
         let (mono, wall) = (world.mono(), world.wall());
         if failed == 1 {
             message.value = dead_letter::note_first_failure(&message.value, reason, wall);
         }
-        let pause = retry.backoff.delay(failed, world.random());
         let record = Attempts {
             failed,
             not_before_ms: wall.plus(pause).0,
@@ -331,10 +323,7 @@ impl Dispatcher {
         self.clear_suspect(&message);
         let (topic, group) = (&self.start.topic, &self.start.group);
         let (id, counters) = (id(message.stamp), &self.start.counters);
-        let attempts = match cause {
-            Cause::Dropped | Cause::Exhausted | Cause::Crashed => message.failed.saturating_add(1),
-            Cause::Expired | Cause::Damaged => message.failed,
-        };
+        let attempts = cause.attempts(message.failed);
         let is_kept = subscriber.options.dead_letter_topic.as_ref();
         let is_kept = is_kept.is_some_and(|topic| self.start.shared.keeps(topic));
         let Some(keys) = subscriber.dead_letters.as_ref().filter(|_| is_kept) else {

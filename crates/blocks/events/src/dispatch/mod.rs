@@ -37,7 +37,7 @@ mod lease;
 mod loading;
 mod notices;
 mod start;
-pub(crate) mod suspects;
+mod suspects;
 mod urgent;
 
 pub(crate) use start::{Claimed, Start, run};

@@ -5,9 +5,6 @@ use crate::ledger::Pending;
 use outrigger_keyspace::Stamp;
 use std::collections::HashMap;
 
-/// After this many consumer crashes a message is given up.
-pub(crate) const CRASHES_MAX: u32 = 3;
-
 #[derive(Default)]
 pub(super) struct Suspects {
     /// Consumer crashes per message, since this dispatcher started.
@@ -47,11 +44,14 @@ impl Suspects {
         self.out = self.out.filter(|out| *out != delivery);
     }
 
-    /// Counts a consumer crash on `message`. Returns whether it has reached the limit.
-    pub(super) fn crashed(&mut self, message: &Pending) -> bool {
-        let crashes = self.crashes.entry(message.stamp).or_default();
-        *crashes += 1;
-        *crashes >= CRASHES_MAX
+    /// How often a consumer has crashed on `message`.
+    pub(super) fn crashes_of(&self, message: &Pending) -> u32 {
+        self.crashes.get(&message.stamp).copied().unwrap_or_default()
+    }
+
+    /// Counts a consumer crash on `message`.
+    pub(super) fn crashed(&mut self, message: &Pending) {
+        *self.crashes.entry(message.stamp).or_default() += 1;
     }
 
     /// Forgets a message that was acknowledged or given up.

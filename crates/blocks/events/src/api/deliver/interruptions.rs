@@ -3,7 +3,7 @@
 //! A deploy ends a stream too, with all the events that it has fetched ahead, so this never uses up their retries. The count is kept
 //! here and not by the group, since a subscription ends with its last stream.
 
-use crate::dispatch::suspects::CRASHES_MAX;
+use crate::fate::CRASHES_MAX;
 use std::{
     collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},

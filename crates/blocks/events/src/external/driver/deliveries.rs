@@ -2,12 +2,9 @@
 
 use super::{DeadLettered, Driver, InFlightItems};
 use crate::{
-    consumers::{Delivery, ReadyMessages, Verdict},
+    consumers::{Delivery, ReadyMessages},
     dead_letter::{Cause, ORIGINAL, Provenance, REDRIVE_GROUP, without_expiration},
-    dispatch::{
-        deliveries::{Outcome, attempt, spawn_delivery},
-        suspects::CRASHES_MAX,
-    },
+    dispatch::deliveries::{Outcome, attempt, spawn_delivery},
     envelope::Envelope,
     external::{
         Received,
@@ -15,6 +12,7 @@ use crate::{
         held::{Held, HeldState},
         messages::Item,
     },
+    fate::{Fate, Fates, History},
     message::NewMessage,
 };
 use outrigger_kernel::{Deadline, Mono, Wall, within};
@@ -138,32 +136,36 @@ impl Driver {
         let Some(InFlightItems { items, .. }) = self.in_flight.remove(&delivery) else { return };
         let count = items.len();
         self.in_flight_count -= count;
-        let leaving = self.consumers.is_leaving(&self.subscriber);
-        let (mut again, mut abandoned) = (Vec::new(), 0);
-        let (counts, has_dead_letters) =
-            (!leaving, self.subscriber.options.dead_letter_topic.is_some());
+        let subscriber = Arc::clone(&self.subscriber);
+        let mut fates = Fates::new(&subscriber.options, self.consumers.is_leaving(&subscriber));
+        let mut again = Vec::new();
+        let mut abandoned = 0;
         for (mut item, verdict) in items.into_iter().zip(outcome.verdicts(count)) {
-            let has_crashed = counts && matches!(verdict, Verdict::Crash { .. });
-            item.crashes = item.crashes.saturating_add(has_crashed.into());
-            match verdict {
-                Verdict::Ack => self.messages.done(&item),
-                Verdict::Crash { reason }
-                    if counts && has_dead_letters && item.crashes >= CRASHES_MAX =>
-                {
-                    self.give_up(item, Cause::Crashed, &reason);
-                }
-                Verdict::Retry { reason } | Verdict::Crash { reason } if counts => {
-                    again.extend(self.retry(item, &reason))
-                }
-                Verdict::Drop { reason } => self.give_up(item, Cause::Dropped, &reason),
-                Verdict::Retry { .. } | Verdict::Crash { .. } | Verdict::Release => {
+            let history = History {
+                // A lane is a whole partition, whose messages need not depend on each other.
+                key: None,
+                failed: item.failed,
+                crashes: item.crashes,
+                redelivery: item.message.redelivery.as_ref(),
+            };
+            match fates.decide(history, verdict, || self.world.random()) {
+                Fate::Handled => self.messages.done(&item),
+                Fate::Released => {
                     abandoned += 1;
                     again.push((item, None));
                 }
+                Fate::Retried { pause, reason, has_crashed } => {
+                    item.failed = item.failed.saturating_add(1);
+                    item.crashes = item.crashes.saturating_add(has_crashed.into());
+                    let state = HeldState::Failed(item.failed, reason);
+                    self.list_failure(&mut item, state);
+                    again.push((item, Some(self.world.mono().plus(pause))));
+                }
+                Fate::GivenUp { cause, reason } => self.give_up(item, cause, &reason),
             }
         }
         self.put_back(again);
-        self.consumers.returned(&self.subscriber.clone(), count, abandoned, 1);
+        self.consumers.returned(&subscriber, count, abandoned, 1);
     }
 
     fn put_back(&mut self, items: Vec<(Item, Option<Mono>)>) {
@@ -171,22 +173,6 @@ impl Driver {
             items.iter().for_each(|(item, _)| reader.put_off(self.messages.receipt(item)));
         }
         self.messages.put_back(items);
-    }
-
-    /// Schedules a retry after a failed attempt, or gives up if the retries are exhausted.
-    fn retry(&mut self, mut item: Item, reason: &str) -> Option<(Item, Option<Mono>)> {
-        let (failed, retry) = (item.failed.saturating_add(1), &self.subscriber.options.retry);
-        let least =
-            item.message.redelivery.as_ref().map_or(Some(Duration::ZERO), |own| own.pause(failed));
-        let Some(least) = least.filter(|_| retry.max_retries.is_none_or(|max| failed <= max))
-        else {
-            self.give_up(item, Cause::Exhausted, reason);
-            return None;
-        };
-        item.failed = failed;
-        self.list_failure(&mut item, HeldState::Failed(failed, reason.to_owned()));
-        let pause = retry.backoff.delay(failed, self.world.random()).max(least);
-        Some((item, Some(self.world.mono().plus(pause))))
     }
 
     /// Dead-letters `item`, or drops it if there is no dead-letter topic.
@@ -198,10 +184,7 @@ impl Driver {
         let cause = if is_expired { Cause::Expired } else { cause };
         let data = without_expiration(data);
         let mut dead_letter = NewMessage { data, content_type, metadata, ..NewMessage::default() };
-        let attempts = match cause {
-            Cause::Dropped | Cause::Exhausted | Cause::Crashed => item.failed.saturating_add(1),
-            Cause::Expired | Cause::Damaged => item.failed,
-        };
+        let attempts = cause.attempts(item.failed);
         let (topic, group, id) = (&*self.topic, self.group(), &*item.id);
         let Some(dead_letters) = self.subscriber.options.dead_letter_topic.clone() else {
             let cause = cause.word();
