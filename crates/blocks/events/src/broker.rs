@@ -33,7 +33,7 @@ use tokio::sync::{mpsc::UnboundedReceiver, oneshot, watch};
 pub struct BrokerSettings {
     /// How long a consumer may take for a verdict before the delivery counts as failed. Unlimited.
     pub delivery_timeout: Duration,
-    /// How long messages of a topic without groups are kept. 7 days.
+    /// How long messages of a topic without groups are kept, unless they are dead letters. 7 days.
     pub retention: Duration,
     /// How many messages a dispatcher reads ahead; at most [`crate::limits::WINDOW_MAX`]. 2048.
     pub window_messages: usize,
@@ -182,6 +182,13 @@ impl Broker {
     pub fn keep_handled_for(&self, app: &str, kept: KeepHandled) {
         let is_new = self.shared.retentions.set(app, kept);
         // The sweeper stores it.
+        self.shared.to_sweep.send_if_modified(|_| is_new);
+    }
+
+    /// Sets how long dead letters stay in a topic without groups. The longest time that an app has set applies. If none has,
+    /// they stay until they are redriven or discarded.
+    pub fn keep_dead_letters_for(&self, app: &str, time: Option<Duration>) {
+        let is_new = self.shared.retentions.set_for_dead_letters(app, time);
         self.shared.to_sweep.send_if_modified(|_| is_new);
     }
 

@@ -1,4 +1,4 @@
-//! What the apps of a broker want its topics to keep of the handled messages.
+//! What the apps of a broker want its topics to keep of the handled messages, and of dead letters.
 //!
 //! Every process sweeps every topic, but each app has its own component file. So the apps' settings are stored, and a message stays
 //! as long as one of them keeps it.
@@ -27,13 +27,25 @@ impl Retentions {
     /// Returns whether that is a change.
     pub(crate) fn set(&self, app: &str, kept: KeepHandled) -> bool {
         let KeepHandled { time, messages, bytes, newest_of } = kept;
-        let new = Retention {
-            time_ms: millis(time),
-            messages,
-            bytes,
-            newest_of: Vec::from_iter(newest_of),
-        };
-        self.own().insert(app.to_owned(), new.clone()).unwrap_or_default() != new
+        self.change(app, |own| {
+            own.time_ms = millis(time);
+            own.messages = messages;
+            own.bytes = bytes;
+            own.newest_of = Vec::from_iter(newest_of);
+        })
+    }
+
+    /// Returns whether that is a change.
+    pub(crate) fn set_for_dead_letters(&self, app: &str, time: Option<Duration>) -> bool {
+        self.change(app, |own| own.dead_letters_ms = time.map(millis))
+    }
+
+    fn change(&self, app: &str, change: impl FnOnce(&mut Retention)) -> bool {
+        let mut all = self.own();
+        let own = all.entry(app.to_owned()).or_default();
+        let before = own.clone();
+        change(own);
+        *own != before
     }
 
     pub(crate) fn is_compacted(&self, topic: &str) -> bool {

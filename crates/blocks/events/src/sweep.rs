@@ -1,7 +1,8 @@
 //! Retention: the sweeper deletes the front of a log once no group needs it, a bounded batch per commit.
 //!
 //! In a topic with groups, messages are deleted once every group has settled them and their retention for replay is
-//! over. Without groups, they are deleted after the retention time. Compacted topics keep [the newest message of each
+//! over. Without groups, they are deleted after the retention time, up to the first dead letter that is still kept.
+//! Compacted topics keep [the newest message of each
 //! key](crate::compaction). Each commit records how far it deleted, so the next batch starts there and deleted rows are
 //! never scanned again.
 //!
@@ -11,6 +12,7 @@
 use crate::{
     broker::Shared,
     compaction,
+    dead_letter::Notes,
     error::StoreError,
     tables::{
         CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally,
@@ -126,7 +128,13 @@ async fn delete_batches(
         messages: one.messages.unwrap_or(u64::MAX),
         bytes: one.bytes,
     };
+    let dead_letters_ms = match shared.settings.copies_of {
+        // The other system has the originals. Its consumers handle those, which never removes a copy.
+        Some(_) => Some(millis(shared.settings.retention)),
+        None => retentions.iter().filter_map(|one| one.dead_letters_ms).max(),
+    };
     let kept = Retained {
+        dead_letters: dead_letters_ms.map(before),
         without_groups: before(millis(shared.settings.retention)),
         handled: retentions.iter().filter(|one| one.time_ms > 0).map(limits).collect(),
         newest: retentions.iter().any(|one| one.compacts(topic)),
@@ -145,10 +153,22 @@ async fn delete_batches(
 struct Retained {
     /// A topic without groups keeps messages published after this time.
     without_groups: Wall,
+    /// It keeps the dead letters from after this time, or all of them.
+    dead_letters: Option<Wall>,
     /// A topic with groups keeps the handled messages that are within any of these.
     handled: BTreeSet<Limits>,
     /// The newest message of each key.
     newest: bool,
+}
+
+impl Retained {
+    /// Whether a topic without groups keeps the stored message `value`. An undecodable one is not kept.
+    fn keeps_unread(&self, value: &Bytes) -> bool {
+        let Ok(mut message) = Message::decode_record(value.clone()) else { return false };
+        let is_dead_letter = Notes::take(&mut message.metadata).is_some();
+        let cutoff = if is_dead_letter { self.dead_letters } else { Some(self.without_groups) };
+        cutoff.is_none_or(|cutoff| message.published_at_ms > cutoff.0)
+    }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -245,14 +265,14 @@ async fn without_groups(
     trim: &mut Trim,
 ) -> Result<(Vec<Write>, bool), StoreError> {
     let range = keys.between(trim.floor.into(), None);
-    let is_young = |entry: &Entry| is_young(&entry.value.bytes, kept.without_groups);
+    let is_kept = |entry: &Entry| kept.keeps_unread(&entry.value.bytes);
     // Usually there is nothing to delete, and only this one row is read.
     let first = snapshot.scan(&range, 1, Direction::Forward).await?;
-    if first.entries.iter().all(is_young) {
+    if first.entries.iter().all(is_kept) {
         return Ok((Vec::new(), false));
     }
     let page = snapshot.scan(&range, DELETE_BATCH, Direction::Forward).await?;
-    let count = page.entries.iter().position(is_young).unwrap_or(page.entries.len());
+    let count = page.entries.iter().position(is_kept).unwrap_or(page.entries.len());
     let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
     Ok((writes, page.more && count == page.entries.len()))
 }

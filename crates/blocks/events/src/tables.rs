@@ -87,6 +87,9 @@ pub(crate) struct Retention {
     pub(crate) bytes: Option<u64>,
     #[prost(string, repeated, tag = "4")]
     pub(crate) newest_of: Vec<String>,
+    /// How long dead letters stay in a topic without groups, if the app has limited that.
+    #[prost(uint64, optional, tag = "5")]
+    pub(crate) dead_letters_ms: Option<u64>,
 }
 
 /// A counter of the key space: 8 bytes, little-endian, moved by `Write::Add`.

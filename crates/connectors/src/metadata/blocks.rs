@@ -64,6 +64,10 @@ const PUBSUB: &[MetadataKey] = &[
         "keepHandled keepHandledCount keepHandledSize",
         "how much a topic keeps of what every group has handled",
     ),
+    embedded(
+        "keepDeadLetters",
+        "how long dead letters stay that nobody subscribes to; for ever by default",
+    ),
     embedded("streams", "topics that hold event streams, and keep their events for ever"),
     embedded("keepNewest", "topics that keep the newest event of each key"),
     embedded(

@@ -539,6 +539,7 @@ impl Builder<'_> {
             _ => {
                 let broker = self.node.engines.broker(backend, name)?;
                 broker.keep_handled_for(&app, retention::handled_retention(settings)?);
+                broker.keep_dead_letters_for(&app, retention::dead_letter_retention(settings)?);
                 let base = component.origin.file.parent().unwrap_or(Path::new(""));
                 let context = self.connector_context(component);
                 broker.set_claim_check(claim_check::open(settings, base, &context)?);

@@ -1,4 +1,4 @@
-//! Retention settings of a broker: what its topics keep of the events that every group has handled.
+//! Retention settings of a broker: what its topics keep of the events that every group has handled, and of dead letters.
 
 use outrigger_events::KeepHandled;
 use outrigger_resources::{Issue, Settings, spellings};
@@ -20,6 +20,17 @@ pub(super) fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, 
         bytes,
         newest_of: topics(settings, "keepNewest").collect(),
     })
+}
+
+/// How long dead letters stay that nobody subscribes to; `None` for ever.
+pub(super) fn dead_letter_retention(settings: &Settings<'_>) -> Result<Option<Duration>, Issue> {
+    const NAME: &str = "keepDeadLetters";
+    match settings.text(NAME).map(spellings::duration) {
+        None => Ok(None),
+        Some(Ok(time)) if !time.is_zero() => Ok(Some(time)),
+        // Zero is often meant as "no limit", and would delete them all.
+        Some(_) => Err(settings.malformed(NAME, "a duration above zero, such as 720h")),
+    }
 }
 
 /// The topics that the setting `name` lists.

@@ -1,7 +1,7 @@
 //! Retention: deleting messages that are no longer needed.
 
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
-use crate::Verdict;
+use crate::{DeadLetterAction, Filter, Verdict};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -131,4 +131,27 @@ async fn a_forgotten_group_keeps_nothing() {
     setup.publish(&broker, "t", &["c"]).await;
     again.count(1).await;
     assert_eq!(again.attempts(), [("c".to_owned(), 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_letters_stay_until_they_are_discarded_or_their_own_retention_ends() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    let day = Duration::from_secs(24 * 60 * 60);
+    let dropping = Recorder::new(&setup, |_| Verdict::drop("no"));
+    let mut asked = options("orders", "g");
+    asked.dead_letter_topic = Some("t".to_owned());
+    let _handle = subscribe(&broker, asked, &dropping).await;
+    setup.publish(&broker, "orders", &["a", "b"]).await;
+    setup.pass(day * 9).await;
+    assert_eq!(stored(&setup).await, 2);
+
+    let discard = DeadLetterAction::Discard;
+    broker.settle_dead_letters("t", &Filter::default(), 1, &discard).await.unwrap();
+    broker.keep_dead_letters_for("shop", Some(day));
+    broker.keep_dead_letters_for("billing", Some(day * 11));
+    setup.pass(day).await;
+    assert_eq!(stored(&setup).await, 1);
+    setup.pass(day * 2).await;
+    assert_eq!(stored(&setup).await, 0);
 }
