@@ -117,6 +117,8 @@ impl Broker {
                 CursorMove::Outdated => {}
             }
         };
+        // A group without consumers has no dispatcher that would ask for this.
+        shared.to_sweep.send_if_modified(|topics| topics.insert(topic.into()));
         let snapshot = space.snapshot(Level::Linearizable).await.map_err(StoreError::from)?;
         let tally = snapshot.get(&of_topic.tally).await.map_err(StoreError::from)?;
         let tally = tally.map(|value| Tally::decode_record(value.bytes)).transpose();

@@ -1,7 +1,7 @@
 //! Retention: deleting messages that are no longer needed.
 
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
-use crate::{DeadLetterAction, Filter, Verdict};
+use crate::{DeadLetterAction, Filter, Place, Verdict};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -153,5 +153,18 @@ async fn dead_letters_stay_until_they_are_discarded_or_their_own_retention_ends(
     setup.pass(day).await;
     assert_eq!(stored(&setup).await, 1);
     setup.pass(day * 2).await;
+    assert_eq!(stored(&setup).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_skipped_backlog_is_deleted_at_once() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    subscribe(&broker, options("t", "gone"), &Recorder::acks(&setup)).await.stop(LONG).await;
+    setup.publish(&broker, "t", &["a", "b"]).await;
+    setup.pass(Duration::from_secs(60)).await;
+    assert_eq!(stored(&setup).await, 2);
+    broker.replay("t", "gone", &Place::End).await.unwrap();
+    setup.pass(Duration::from_secs(5)).await;
     assert_eq!(stored(&setup).await, 0);
 }
