@@ -18,6 +18,7 @@
 //! - compilation and evaluation terminate, within the stack of a worker thread, and neither panics;
 //! - an evaluation takes some tenths of a second at most, and memory in proportion (`meter.rs`);
 //! - a condition that cannot be evaluated (for example, the document lacks a field) is false;
+//! - one that is stopped at the limit is [`Undecided`];
 //! - a condition that could never be evaluated, because it names an unknown variable, is rejected when it is compiled.
 //!
 //! ```
@@ -126,6 +127,18 @@ pub enum ConditionError {
     },
 }
 
+/// Why a condition is neither true nor false for a document.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Undecided {
+    /// The evaluation of this rule was stopped at the cost limit.
+    #[error("the rule `{0}` is too much work for so large a document")]
+    TooMuch(String),
+    /// The evaluation of this rule has panicked.
+    #[error("the rule `{0}` made its evaluation panic")]
+    Panicked(String),
+}
+
 /// A document that conditions are evaluated on.
 pub struct Subject<'a> {
     document: &'a Value,
@@ -227,14 +240,25 @@ impl Condition {
         }
     }
 
-    /// Whether the condition is true for `subject`.
+    /// Whether the condition is known to be true for `subject`. Use [`Condition::decide`] unless false is the safe answer.
     #[must_use]
     pub fn holds(&self, subject: &Subject<'_>) -> bool {
+        self.decide(subject).unwrap_or_else(|why| {
+            tracing::warn!("{why}, and counts as false");
+            false
+        })
+    }
+
+    /// Whether the condition is true for `subject`.
+    ///
+    /// # Errors
+    /// If its evaluation has not come to an end.
+    pub fn decide(&self, subject: &Subject<'_>) -> Result<bool, Undecided> {
         match self.plain.as_ref().map(|plain| plain.holds(subject.document)) {
-            Some(Ok(holds)) => holds,
+            Some(Ok(holds)) => Ok(holds),
             // With debug logging on, the `cel` crate evaluates it again, to log the error.
-            Some(Err(Unresolved::Error)) if !tracing::enabled!(tracing::Level::DEBUG) => false,
-            _ => self.holds_in_cel(subject),
+            Some(Err(Unresolved::Error)) if !tracing::enabled!(tracing::Level::DEBUG) => Ok(false),
+            _ => self.decide_in_cel(subject),
         }
     }
 
@@ -256,32 +280,23 @@ impl Condition {
         })
     }
 
-    fn holds_in_cel(&self, subject: &Subject<'_>) -> bool {
+    fn decide_in_cel(&self, subject: &Subject<'_>) -> Result<bool, Undecided> {
         let (result, within_budget) = self.evaluate(subject);
         match result {
-            Ok(Ok(cel::Value::Bool(holds))) => holds,
-            Ok(Err(_)) if !within_budget => {
-                tracing::warn!(
-                    rule = self.rule,
-                    "the rule does not hold: it is too much work for so large a document"
-                );
-                false
-            }
+            Ok(Ok(cel::Value::Bool(holds))) => Ok(holds),
+            Ok(Err(_)) if !within_budget => Err(Undecided::TooMuch(self.rule.clone())),
             Ok(Ok(_)) => {
                 tracing::debug!(
                     rule = self.rule,
                     "the rule gave something that is neither true nor false"
                 );
-                false
+                Ok(false)
             }
             Ok(Err(error)) => {
                 tracing::debug!(rule = self.rule, %error, "the rule could not be evaluated");
-                false
+                Ok(false)
             }
-            Err(_) => {
-                tracing::error!(rule = self.rule, "the rule made its evaluation panic");
-                false
-            }
+            Err(_) => Err(Undecided::Panicked(self.rule.clone())),
         }
     }
 }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! `@each`, `@read` and `@copied` charge the budget and return their first argument. Once the budget is exhausted they
-//! fail, as if the value were missing. So a condition either costs at most [`UNITS`] or is false.
+//! fail, as if the value were missing. So a condition either costs at most [`UNITS`] or is undecided.
 
 use cel::{
     Env, ExecutionError,

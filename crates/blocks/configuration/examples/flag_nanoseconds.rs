@@ -39,7 +39,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let flag = Flag::compile("checkout", 1, Document::parse(document)?)?;
         let evaluate = || -> Result<(), Box<dyn Error>> {
             let target = Target::new(black_box(&context))?;
-            black_box(flag.evaluate(&target, Wall(1_000_000_000))?);
+            black_box(flag.resolve(&target, Wall(1_000_000_000))?);
             Ok(())
         };
         let mut batches = Vec::new();

@@ -4,7 +4,7 @@ use super::{
     document::{BadDocument, Document, Serve},
     rollout::Rollout,
 };
-use outrigger_conditions::{Condition, Subject};
+use outrigger_conditions::{Condition, Subject, Undecided};
 use outrigger_kernel::Wall;
 use outrigger_resilience::{sticky_key, sticky_score};
 use outrigger_resources::json::Json;
@@ -73,6 +73,18 @@ pub enum BadTarget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the flag is given to a share of keys, and the context has no targetingKey")]
 pub struct TargetingKeyMissing;
+
+/// Why a flag has no value for a target.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum EvaluationError {
+    /// The value depends on a key that the target lacks.
+    #[error(transparent)]
+    TargetingKeyMissing(#[from] TargetingKeyMissing),
+    /// It is not known whether a rule matches.
+    #[error(transparent)]
+    Undecided(#[from] Undecided),
+}
 
 /// The result of evaluating a flag.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -172,19 +184,37 @@ impl Flag {
     /// Evaluates the flag for `target` at `now`.
     ///
     /// # Errors
-    /// [`TargetingKeyMissing`] if the result depends on the targeting key and the target has none.
+    /// See [`EvaluationError`].
+    pub fn resolve(&self, target: &Target<'_>, now: Wall) -> Result<Answer<'_>, EvaluationError> {
+        if !self.document.enabled {
+            return Ok(self.answer(self.off, Reason::Disabled));
+        }
+        for (condition, choice) in &self.rules {
+            if condition.decide(&target.subject)? {
+                return Ok(self.choose(choice, target, Reason::TargetingMatch)?);
+            }
+        }
+        Ok(self.unmatched(target, now)?)
+    }
+
+    /// Like [`Flag::resolve`]. If a rule is undecided, the answer is the default in the app's code.
+    ///
+    /// # Errors
+    /// If the result depends on the targeting key and the target has none.
+    #[deprecated(note = "use `resolve`, which reports an undecided rule")]
     pub fn evaluate(
         &self,
         target: &Target<'_>,
         now: Wall,
     ) -> Result<Answer<'_>, TargetingKeyMissing> {
-        if !self.document.enabled {
-            return Ok(self.answer(self.off, Reason::Disabled));
-        }
-        let rule = self.rules.iter().find(|(condition, _)| condition.holds(&target.subject));
-        if let Some((_, choice)) = rule {
-            return self.choose(choice, target, Reason::TargetingMatch);
-        }
+        self.resolve(target, now).or_else(|error| match error {
+            EvaluationError::TargetingKeyMissing(missing) => Err(missing),
+            EvaluationError::Undecided(_) => Ok(self.answer(None, Reason::Default)),
+        })
+    }
+
+    /// The answer for a target that no rule matches.
+    fn unmatched(&self, target: &Target<'_>, now: Wall) -> Result<Answer<'_>, TargetingKeyMissing> {
         if let Some(staged) = &self.rollout {
             let percent = staged.plan.percent(now);
             if percent >= 100.0 || (percent > 0.0 && self.is_treated(staged, percent, target)?) {

@@ -4,7 +4,7 @@
 //!   Flags::put --> document, checked --> store (versions, history, compare-and-set)
 //!                                          | a watch wakes every process
 //!                                          v
-//!   Flags::current --> FlagSet: compiled flags, swapped whole --> Flag::evaluate(target, now): pure, no I/O, no lock
+//!   Flags::current --> FlagSet: compiled flags, swapped whole --> Flag::resolve(target, now): pure, no I/O, no lock
 //!
 //!   Flags::observe, Flags::report: outcomes per variant --> counters --> rollout::judge --> a roll-out that fails more is stopped
 //! ```
@@ -28,5 +28,5 @@ mod tests;
 
 pub use cache::{FLAGS_BYTES_MAX, FLAGS_MAX, FlagError, FlagSet, Flags};
 pub use document::{BadDocument, Document, Rule, Serve};
-pub use flag::{Answer, BadTarget, Flag, Reason, Target, TargetingKeyMissing};
+pub use flag::{Answer, BadTarget, EvaluationError, Flag, Reason, Target, TargetingKeyMissing};
 pub use outcomes::{OUTCOMES_MAX, Outcomes};

@@ -17,8 +17,16 @@ fn flag(document: &Value) -> Flag {
 }
 
 fn evaluate_for(flag: &Flag, context: &Value) -> (Option<String>, Reason) {
-    let answer = flag.evaluate(&Target::new(context).unwrap(), Wall(5_000)).unwrap();
+    let answer = flag.resolve(&Target::new(context).unwrap(), Wall(5_000)).unwrap();
     (answer.variant.map(str::to_owned), answer.reason)
+}
+
+#[test]
+fn a_rule_that_is_too_much_work_is_an_error() {
+    let flag = flag(&json!({"rules": [{"if": "context.a.all(x, 1 in context.a)", "serve": "on"}]}));
+    let large = json!({"a": vec![1; 10_000]});
+    let error = flag.resolve(&Target::new(&large).unwrap(), Wall(0)).unwrap_err();
+    assert!(matches!(error, super::EvaluationError::Undecided(_)), "{error}");
 }
 
 #[test]
@@ -43,8 +51,8 @@ fn rules_come_first_and_the_kill_switch_before_them() {
     let pro = json!({ "plan": "pro", "targetingKey": "ann" });
     assert_eq!(evaluate_for(&rules, &pro), (some("small"), Reason::Split));
     let anonymous = json!({ "plan": "pro" });
-    let missing = rules.evaluate(&Target::new(&anonymous).unwrap(), Wall(0));
-    assert_eq!(missing.unwrap_err(), TargetingKeyMissing);
+    let missing = rules.resolve(&Target::new(&anonymous).unwrap(), Wall(0));
+    assert_eq!(missing.unwrap_err(), TargetingKeyMissing.into());
     document["enabled"] = false.into();
     assert_eq!(
         evaluate_for(&flag(&document), &json!({ "country": "BE" })),

@@ -16,14 +16,14 @@ fn the_first_match_wins_and_the_default_is_last() {
         ("event.type == 'order.created'", "created"),
     ];
     let routes = Routes::compile(rules, Some("other".to_owned())).unwrap();
-    assert_eq!(routes.pick(&event()), Some("large"));
-    assert_eq!(routes.pick(&json!({"type": "order.created"})), Some("created"));
-    assert_eq!(routes.pick(&json!({})), Some("other"));
-    assert_eq!(routes.pick(&json!("no object")), Some("other"));
+    assert_eq!(routes.path_for(&event()).unwrap(), Some("large"));
+    assert_eq!(routes.path_for(&json!({"type": "order.created"})).unwrap(), Some("created"));
+    assert_eq!(routes.path_for(&json!({})).unwrap(), Some("other"));
+    assert_eq!(routes.path_for(&json!("no object")).unwrap(), Some("other"));
     let routes = Routes::compile(rules, None).unwrap();
-    assert_eq!(routes.pick(&json!({})), None);
+    assert_eq!(routes.path_for(&json!({})).unwrap(), None);
     let plain = Routes::compile([], Some("path".to_owned())).unwrap();
-    assert_eq!(plain.pick(&json!({})), Some("path"));
+    assert_eq!(plain.path_for(&json!({})).unwrap(), Some("path"));
     let always = Routes::compile([("", "all"), ("true", "never")], None).unwrap();
-    assert_eq!(always.pick(&json!({})), Some("all"));
+    assert_eq!(always.path_for(&json!({})).unwrap(), Some("all"));
 }

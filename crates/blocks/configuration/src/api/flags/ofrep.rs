@@ -4,7 +4,7 @@
 //! its clients read: `errorCode`, `errorDetails`, and the flag's `key` where there is one.
 
 use super::operation::find;
-use crate::flags::{Answer, BadTarget, Flag, FlagSet, Reason, Target};
+use crate::flags::{Answer, BadTarget, EvaluationError, Flag, FlagSet, Reason, Target};
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use outrigger_command::{client::ApiResponse, failure::Failure};
@@ -247,11 +247,14 @@ fn evaluate<'a, 'k: 'a>(
     target: &Target<'_>,
     now: Wall,
 ) -> Result<EvaluationSuccess<'a>, EvaluationFailure<'k>> {
-    let Answer { variant, value, reason } = flag.evaluate(target, now).map_err(|missing| {
-        let code = "TARGETING_KEY_MISSING";
+    let Answer { variant, value, reason } = flag.resolve(target, now).map_err(|error| {
+        let code = match error {
+            EvaluationError::TargetingKeyMissing(_) => "TARGETING_KEY_MISSING",
+            EvaluationError::Undecided(_) => "GENERAL",
+        };
         EvaluationFailure {
             key: Some(key),
-            ..EvaluationFailure::new(StatusCode::BAD_REQUEST, code, missing.to_string())
+            ..EvaluationFailure::new(StatusCode::BAD_REQUEST, code, error.to_string())
         }
     })?;
     let reason = match reason {

@@ -89,7 +89,7 @@ fn is_on(flags: &Flags, name: &str, world: &dyn World) -> bool {
     let Some(cached) = flags.cached() else { return false };
     let answer = cached.get(name).zip(Target::new(&Value::Null).ok());
     let answer = answer.and_then(|(flag, target)| {
-        let value = flag.evaluate(&target, world.wall()).ok()?.value;
+        let value = flag.resolve(&target, world.wall()).ok()?.value;
         Some(value == Some(&Value::Bool(true).into()))
     });
     answer.unwrap_or(false)

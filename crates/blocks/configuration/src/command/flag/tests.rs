@@ -43,7 +43,7 @@ fn served(flag: &Value) -> usize {
     let flag = Flag::compile("f", 1, document).unwrap();
     let on = |key: &usize| {
         let about = json!({ "targetingKey": key.to_string() });
-        flag.evaluate(&Target::new(&about).unwrap(), Wall(2)).unwrap().variant == Some("on")
+        flag.resolve(&Target::new(&about).unwrap(), Wall(2)).unwrap().variant == Some("on")
     };
     (0..1_000).filter(on).count()
 }

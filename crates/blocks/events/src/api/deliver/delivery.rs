@@ -300,9 +300,16 @@ impl Context {
                         let topic = (&*self.pubsub, &*self.topic);
                         observed::undelivered(&self.target.metrics, topic, &data, reason);
                     }
-                    let (metrics, none) = (&self.target.metrics, Duration::ZERO);
-                    metrics::delivered(metrics, &self.pubsub, &self.topic, Outcome::Drop, none);
+                    let comes_again = verdict.is_failure();
+                    let outcome = if comes_again { Outcome::Retry } else { Outcome::Drop };
+                    let metrics = &self.target.metrics;
+                    metrics::delivered(metrics, &self.pubsub, &self.topic, outcome, Duration::ZERO);
                     verdicts[index] = verdict;
+                    if comes_again {
+                        // Later events must not overtake it.
+                        verdicts[index + 1..].fill(Verdict::Release);
+                        break;
+                    }
                 }
             }
         }

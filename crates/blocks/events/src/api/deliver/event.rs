@@ -146,7 +146,9 @@ impl EventReader {
         let path = match &self.path {
             AppPath::Fixed(path) => path.clone(),
             AppPath::ByRules(routes) => {
-                routes.pick(&envelope.to_value()).ok_or_else(|| self.unmatched())?.to_owned()
+                let path = routes.path_for(&envelope.to_value());
+                let path = path.map_err(|why| Verdict::retry(why.to_string()))?;
+                path.ok_or_else(|| self.unmatched())?.to_owned()
             }
         };
         let id = Some(envelope.id()).filter(|id| !id.is_empty());

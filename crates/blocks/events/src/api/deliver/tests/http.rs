@@ -33,6 +33,22 @@ async fn rules_pick_the_path_and_unmatched_events_are_dead_lettered() {
     assert!(text.contains(r#"process_status="drop",status="drop",topic="orders"} 1"#), "{text}");
 }
 
+#[tokio::test]
+async fn an_event_that_is_too_much_work_for_a_rule_takes_no_other_route() {
+    let fixture = Fixture::new();
+    let mut server = HttpServer::start(&fixture, |_| (200, "[]".to_owned())).await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
+    let rules = "  deadLetterTopic: lost\n  routes: {default: /other, rules: [{match: 'event.data.all(x, 1 in event.data)', path: /ones}]}\n";
+    let files = declared(&[("orders", rules), ("lost", &route("/lost"))]);
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
+    let large = serde_json::json!({"specversion": "1.0", "id": "1", "data": vec![1; 10_000]});
+    fixture.publish("orders", [large.to_string()]).await;
+    let call = server.call(&fixture).await;
+    assert_eq!(call.path, "/lost");
+    assert_eq!(call.header("dead-letter.cause"), "exhausted");
+    assert!(call.header("dead-letter.reason").contains("too much work"));
+}
+
 /// Subscriptions to `orders` and to its dead-letter topic.
 fn orders_with_dead_letters() -> Vec<outrigger_resources::Subscription> {
     declared(&[
