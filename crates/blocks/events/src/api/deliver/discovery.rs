@@ -12,7 +12,7 @@
 //! | another 5xx, a list that cannot be read | no result, and a warning is logged |
 //!
 //! Without a result, the app's earlier subscriptions stay in force, if it has any. [`NoList`] tells the gateway whether the app
-//! may have routes for events that are not known.
+//! may have routes for events that are not known. Such an app is asked again in the background, until it recovers.
 //!
 //! An invalid entry does not affect the others.
 

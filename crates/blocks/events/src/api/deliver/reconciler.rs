@@ -87,7 +87,7 @@ struct App {
     /// Whether `programmatic` is what the app has said, and not merely empty because the app has failed. Until then any path may
     /// be the route of a subscription, so nothing is let in from a gateway.
     is_list_known: bool,
-    /// The discovery that follows a failed one behind a gateway. Nothing waits for it.
+    /// The discovery that follows a failed one. Nothing waits for it.
     asking_again: Option<BoxFuture<'static, Result<Vec<Subscription>, NoList>>>,
 }
 
@@ -237,16 +237,15 @@ impl Reconciler {
                 self.app.is_list_known = true;
             }
             Err(NoList::NotOffered) => self.app.is_list_known = true,
-            Err(NoList::Failed) => self.ask_again_behind_gateway(),
+            Err(NoList::Failed) => self.ask_again(),
         }
     }
 
-    /// Keeps asking once a gateway needs the list, so that one error does not shut clients out until a restart.
-    fn ask_again_behind_gateway(&mut self) {
+    /// Keeps asking, so that one error does not keep events and the clients of a gateway away until a restart.
+    fn ask_again(&mut self) {
         let shared = Arc::clone(&self.shared);
         let Some(channel) = shared.target.app.clone() else { return };
         self.app.asking_again = Some(Box::pin(async move {
-            until_exposed(&shared).await;
             let target = &shared.target;
             let report = |why| shared.set_discovery_failure(why);
             discovery::ask_until_known(&channel, &target.app_id, &*target.world, report).await

@@ -49,6 +49,21 @@ async fn an_event_that_is_too_much_work_for_a_rule_takes_no_other_route() {
     assert!(call.header("dead-letter.reason").contains("too much work"));
 }
 
+#[tokio::test]
+async fn an_app_that_has_failed_to_list_its_subscriptions_is_asked_again() {
+    let fixture = Fixture::new();
+    let requests = AtomicU32::new(0);
+    let mut server = HttpServer::start(&fixture, move |_| {
+        let status = if requests.fetch_add(1, Ordering::SeqCst) < 2 { 500 } else { 200 };
+        (status, r#"[{"pubsubname":"broker","topic":"orders","route":"/app"}]"#.to_owned())
+    })
+    .await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
+    fixture.soon(subscriptions.start(Vec::new(), fixture.components(), None)).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(server.call(&fixture).await.path, "/app");
+}
+
 /// Subscriptions to `orders` and to its dead-letter topic.
 fn orders_with_dead_letters() -> Vec<outrigger_resources::Subscription> {
     declared(&[
