@@ -214,3 +214,28 @@ fn a_login_in_a_url_is_sent_and_never_logged() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn an_event_comes_again_until_the_actions_of_its_response_succeed() -> Result<()> {
+    let calls = std::sync::atomic::AtomicU32::new(0);
+    let app = App::start(move |incoming| {
+        if incoming.path != "/tick" {
+            return Reply::status(404);
+        }
+        Reply::json(&match calls.fetch_add(1, std::sync::atomic::Ordering::SeqCst) {
+            0 => json!({"storeName": "gone", "state": [{"key": "a", "value": 1}]}),
+            1 => json!({"to": ["gone"], "data": 1}),
+            _ => json!({"to": ["ann@example.com"]}),
+        })
+    })?;
+    let entries = "{name: schedule, value: '@every 2s'}, {name: direction, value: input}";
+    let retry = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {
+        policies: {retries: {soon: {duration: 1ms, maxRetries: 9}}}, targets: {components: {tick: {inbound: {retry: soon}}}}}}";
+    let files = component("tick", "bindings.cron", entries) + retry;
+    let _node = Start::sidecar("shop").app_port(app.port).resource("tick.yaml", &files).ready()?;
+    drop(app.wait_for("/tick", 4));
+    let seen = app.seen();
+    let times: Vec<_> = seen.iter().filter_map(|call| call.header("readtimeutc")).collect();
+    assert_eq!(times.iter().filter(|time| **time == times[0]).count(), 3, "{times:?}");
+    Ok(())
+}

@@ -5,8 +5,8 @@
 //! | HTTP | `OPTIONS` of the route: 2xx or 405 means subscribed | `POST` to the route, metadata as headers | 2xx |
 //! | gRPC | `ListInputBindings` | `OnBindingEvent` | status OK |
 //!
-//! The response may name a state store with items to save, and output bindings with data to send. A failure of these
-//! actions is logged; the event still counts as handled.
+//! The response may name a state store with items to save, and output bindings with data to send. These actions are a
+//! part of the attempt: if one fails, the event is not handled.
 
 use super::operation::{BindingComponent, invoke};
 use crate::{Event, IsWanted, Request as Outgoing, metrics};
@@ -49,6 +49,8 @@ use tonic::{Code, metadata::MetadataMap};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The route label in metrics, instead of the app's own paths.
 const ROUTE: &str = "binding";
+/// What output bindings get from a response without `data`.
+const NO_DATA: &[u8] = b"null";
 
 /// Whether the app subscribes to the events of `component`. Fails with the reason if the app does not say.
 pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Result<bool, String> {
@@ -113,7 +115,7 @@ pub(super) async fn deliver(
     let (policy, state) = input.inbound.watched(Direction::Inbound, host, ("Binding", name));
     let caller = Caller { world, policy, state: &state, leaving: &presence.leaving };
     let (waits, is_wanted) = (is_wanted.is_none(), is_wanted.unwrap_or(&|| true));
-    let attempt = |due| requests.track_future(call.send(due, is_wanted));
+    let attempt = |due| requests.track_future(call.attempt(due, is_wanted, &trace));
     let response = caller.call_waiting(waits, deadline, class, attempt).await;
     let response = match response {
         Err(NoAnswer::Away(reason)) if !waits => return Err(Unhandled::Away(reason)),
@@ -143,15 +145,10 @@ pub(super) async fn deliver(
             links: Vec::new(),
         });
     }
-    let (content, actions) = response.map_err(|reason| {
+    let content = response.map_err(|reason| {
         tracing::warn!(binding = %name, reason, "the app did not handle an event of a binding");
         Unhandled::Failed(reason)
     })?;
-    if let Some(actions) = actions
-        && let Err(fault) = actions.execute(host, &trace).await
-    {
-        tracing::warn!(binding = %name, reason = %fault, "the actions in the app's response failed");
-    }
     Ok(Some(content).filter(|content| !content.is_empty()))
 }
 
@@ -182,6 +179,26 @@ struct BindingCall<'a> {
 }
 
 impl BindingCall<'_> {
+    /// Calls the app, and carries out the actions in its response.
+    async fn attempt(
+        self,
+        due: Deadline,
+        is_wanted: IsWanted<'_>,
+        trace: &Trace,
+    ) -> Result<Result<Bytes, DeliveryFailure>, Away> {
+        let (content, actions) = match self.send(due, is_wanted).await? {
+            Ok(response) => response,
+            Err(failure) => return Ok(Err(failure)),
+        };
+        if let Some(actions) = actions.filter(|actions| !actions.is_accidental(self.host))
+            && let Err(fault) = actions.execute(self.host, trace).await
+        {
+            let reason = format!("the actions in the app's response failed: {fault}");
+            return Ok(Err(DeliveryFailure(Class::Failure, reason)));
+        }
+        Ok(Ok(content))
+    }
+
     async fn send(self, due: Deadline, is_wanted: IsWanted<'_>) -> Result<DeliveryResult, Away> {
         let _turn = self.presence.turn(self.channel, due).await?;
         if !is_wanted() {
@@ -303,7 +320,7 @@ impl ResponseActions {
         let actions = Self {
             save,
             to: parsed.to.unwrap_or_default(),
-            data: parsed.content.map_or(Bytes::from_static(b"null"), piece),
+            data: parsed.content.map_or(Bytes::from_static(NO_DATA), piece),
             parallel: parsed.concurrency.is_some_and(|word| word.eq_ignore_ascii_case("parallel")),
         };
         (actions.save.is_some() || !actions.to.is_empty()).then_some(actions)
@@ -315,6 +332,13 @@ impl ResponseActions {
         let save = (!states.is_empty()).then_some((store_name, StateItems::Grpc(states)));
         let has_actions = save.is_some() || !to.is_empty();
         (data.clone(), has_actions.then_some(Self { save, to, data, parallel }))
+    }
+
+    /// Whether the response only happens to have a list called `to`, as one that echoes a mail does.
+    fn is_accidental(&self, host: &Host) -> bool {
+        let components = host.components.load();
+        let is_binding = |name: &String| components.of::<BindingComponent>().contains_key(name);
+        self.save.is_none() && self.data == NO_DATA && !self.to.iter().any(is_binding)
     }
 
     async fn execute(self, host: &Host, trace: &Trace) -> Result<(), Fault> {
