@@ -127,6 +127,8 @@ impl Root {
         let flags = ENTRY | OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_TRUNC;
         let mut file = resolved.open(flags)?;
         file.write_all(&content(data))?;
+        file.sync_all()?;
+        sync_folder(&resolved.folder)?;
         let relative = resolved.relative.to_string_lossy();
         Ok(serde_json::json!({ "fileName": relative }).to_string().into())
     }
@@ -147,9 +149,10 @@ impl Root {
         let remove = |how| unlinkat(&resolved.folder, resolved.name.as_os_str(), how);
         match remove(UnlinkatFlags::NoRemoveDir) {
             // An empty folder can be deleted too.
-            Err(Errno::EISDIR | Errno::EPERM) => Ok(remove(UnlinkatFlags::RemoveDir)?),
-            done => Ok(done?),
+            Err(Errno::EISDIR | Errno::EPERM) => remove(UnlinkatFlags::RemoveDir)?,
+            done => done?,
         }
+        sync_folder(&resolved.folder)
     }
 
     /// The absolute paths of all files below a folder, as a JSON array.
@@ -214,12 +217,12 @@ impl Root {
             if left.is_empty() {
                 return Ok(ResolvedPath { folder: current.try_clone()?, name: part, relative });
             }
-            if make
-                && let Err(error) =
-                    mkdirat(current, part.as_os_str(), Mode::from_bits_truncate(0o777))
-                && error != Errno::EEXIST
-            {
-                return Err(error.into());
+            if make {
+                match mkdirat(current, part.as_os_str(), Mode::from_bits_truncate(0o777)) {
+                    // Another request may have made it, and not synced it yet.
+                    Ok(()) | Err(Errno::EEXIST) => sync_folder(current)?,
+                    Err(error) => return Err(error.into()),
+                }
             }
             let next = openat(current, part.as_os_str(), FOLDER, Mode::empty())?;
             open.push(next);
@@ -239,6 +242,16 @@ impl ResolvedPath {
         } else {
             Err(io::Error::other("it is not a regular file"))
         }
+    }
+}
+
+/// Makes the entries of `folder` durable.
+fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    match File::from(folder.try_clone()?).sync_all() {
+        // Some network file systems cannot sync a folder.
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
+        synced => synced,
     }
 }
 
