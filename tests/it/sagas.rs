@@ -204,6 +204,36 @@ fn an_event_starts_a_saga_that_asks_by_event_and_announces_itself() -> Result<()
 }
 
 #[test]
+fn events_of_several_streams_with_one_id_each_start_one_saga() -> Result<()> {
+    let spec = " {triggers: [{pubsub: log, topic: orders}], steps: [{name: a, call: {app: shop, path: /do/charge}}]}";
+    let log = outrigger_tests::components::component(
+        "log",
+        "pubsub.outrigger",
+        "v1",
+        &[("streams", "orders")],
+    );
+    let app = services()?;
+    let node = shop(&app, spec).resource("log.yaml", &log).ready()?;
+    let placed = json!({"events": [{"id": "placed", "type": "placed", "data": {"cents": 5}}]});
+    for stream in ["a", "b", "c"] {
+        accepted(&node, &format!("/v1.0-alpha1/streams/log/orders/{stream}"), &placed)?;
+    }
+    drop(app.wait_for("/do/charge", 3));
+
+    accepted(
+        &node,
+        "/v1.0-alpha1/topics/log/orders/replay",
+        &json!({"group": "shop--order", "place": "start"}),
+    )?;
+    eventually("the replay", || {
+        (node.get("/v1.0-alpha1/topics/log/orders").ok()?.json()["lag"] == 0).then_some(())
+    });
+    let listed = node.get("/v1.0-alpha1/workflows?name=order")?.json();
+    assert_eq!(listed["workflows"].as_array().map(Vec::len), Some(3), "{listed}");
+    Ok(())
+}
+
+#[test]
 fn a_schedule_starts_one_workflow_at_each_time_on_two_runtimes() -> Result<()> {
     let (app, data) = (services()?, Folder::new("sagas")?);
     let spec = " {triggers: [{schedule: '@every 1s'}]}";

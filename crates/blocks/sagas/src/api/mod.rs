@@ -15,6 +15,7 @@ mod duties;
 pub mod http;
 mod problems;
 mod schedules;
+mod stream_events;
 mod topics;
 
 pub(crate) use duties::Duties;

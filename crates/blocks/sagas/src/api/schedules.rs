@@ -113,7 +113,7 @@ pub(super) async fn run(
                 .map_err(|fault| fault.message().to_owned())
         };
         match starting.await {
-            Ok(()) => (started, problem) = (Some(due), None),
+            Ok(_) => (started, problem) = (Some(due), None),
             Err(why) => {
                 let what = format!("the schedule of {name} cannot start an instance");
                 let listed =

@@ -1,13 +1,16 @@
 //! Reads a topic for the runtime itself: its events start instances, or are replies to the events of sagas.
 
-use super::duties::{Duties, Duty, Stages};
+use super::{
+    duties::{Duties, Duty, Stages},
+    stream_events::StreamEvent,
+};
 use crate::engine::short_hash;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
     Consumer, Delivery, SubscribeOptions, SubscriptionHandle, Verdict, api::PubsubComponent,
 };
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_resources::{
     json::{Json, without_bom},
     saga::{TopicName, Trigger},
@@ -19,7 +22,7 @@ use outrigger_server::{
     problems::{ListedProblem, Severity, report},
     trace::Trace,
 };
-use outrigger_workflow::{Start, Until, WorkflowError, api};
+use outrigger_workflow::{Found, Start, Until, WorkflowError, api};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -138,7 +141,7 @@ impl Consumer for Reader {
                 _ if self.stop.is_cancelled() => Verdict::Release,
                 Duty::Replies(_) => self.reply(&event).await,
                 Duty::Trigger { name, suffix, trigger } => {
-                    self.start((name, suffix), trigger, event).await
+                    self.start((name, suffix), trigger, event, delivery.published_at).await
                 }
             }
         })))
@@ -182,7 +185,13 @@ impl Reader {
         }
     }
 
-    async fn start(&self, (name, suffix): (&str, &str), trigger: &Trigger, event: Json) -> Verdict {
+    async fn start(
+        &self,
+        (name, suffix): (&str, &str),
+        trigger: &Trigger,
+        event: Json,
+        published_at: Wall,
+    ) -> Verdict {
         let Trigger::Topic { when, id, input, dead_letter_topic, .. } = trigger else {
             return Verdict::Ack;
         };
@@ -197,6 +206,8 @@ impl Reader {
             Ok(false) => return Verdict::Ack,
             Err(why) => return unusable(why),
         }
+        // With an `id` of its own, the trigger decides which events are the same.
+        let of_stream = if id.is_none() { StreamEvent::of(&event, published_at) } else { None };
         let parts = [text("topic"), text("source"), text("id"), suffix.to_owned()];
         let default_id =
             || Ok(format!("{name}-{}", short_hash(parts.each_ref().map(String::as_bytes))));
@@ -221,12 +232,24 @@ impl Reader {
         let tags = tags.into_iter().filter(|(_, id)| !id.is_null());
         let tags =
             tags.map(|(tag, id)| (tag, id.into_text())).filter(|(_, id)| id.len() <= ID_BYTES_MAX);
-        match start(host, &trace, (name, id), &input, tags.collect()).await {
+        let tags = tags.collect();
+        let started = match of_stream {
+            Some(event) => Box::pin(event.start(host, &trace, (name, id), &input, tags)).await,
+            None => start(host, &trace, (name, id), &input, tags).await.map(drop),
+        };
+        match started {
             Ok(()) => Verdict::Ack,
             Err(fault) if fault.is_refusal() => unusable(fault.message().to_owned()),
             Err(fault) => Verdict::retry(fault.message()),
         }
     }
+}
+
+/// What a start has found.
+pub(super) enum Started {
+    Now,
+    /// The id was taken, by this instance unless that has just been purged.
+    Before(Option<Box<Found>>),
 }
 
 /// Starts the instance `id` of a saga or workflow, unless there is one. An instance of another with that id is a conflict.
@@ -236,30 +259,36 @@ pub(super) async fn start(
     (name, id): (&str, String),
     input: &Json,
     tags: BTreeMap<String, String>,
-) -> Result<(), Fault> {
-    let (input, workflows) =
-        ((!input.is_null()).then(|| input.to_string()), api::find(host, None)?);
+) -> Result<Started, Fault> {
     let start = Start {
         id: id.clone(),
         name: name.to_owned(),
-        input,
+        input: (!input.is_null()).then(|| input.to_string()),
         tags,
         is_unique: true,
         ..Start::default()
     };
+    let workflows = api::find(host, None)?;
     match api::start_once((host, trace), &workflows, None, start).await {
-        Err(fault) if fault.http() == http::StatusCode::CONFLICT => {
-            for engine in [workflows.sagas(), &workflows] {
-                let found = engine.get(&id, Until::Now, false).await;
-                let found = found.map_err(|error| api::fault(&super::codes::SAGA, &error))?;
-                if let Some(other) = found.map(|it| it.instance.name).filter(|it| it != name) {
-                    return Err(malformed(&format!(
-                        "the id {id} belongs to an instance of {other}"
-                    )));
-                }
+        Ok(_) => Ok(Started::Now),
+        Err(fault) if fault.http() == http::StatusCode::CONFLICT => match find(host, &id).await? {
+            Some(Found { instance, .. }) if instance.name != name => {
+                Err(malformed(&format!("the id {id} belongs to an instance of {}", instance.name)))
             }
-            Ok(())
-        }
-        started => started.map(drop),
+            earlier => Ok(Started::Before(earlier.map(Box::new))),
+        },
+        Err(fault) => Err(fault),
     }
+}
+
+/// The instance `id` of a saga or a workflow, with its input.
+pub(super) async fn find(host: &Host, id: &str) -> Result<Option<Found>, Fault> {
+    let workflows = api::find(host, None)?;
+    for engine in [workflows.sagas(), &workflows] {
+        let found = engine.get(id, Until::Now, true).await;
+        if let Some(found) = found.map_err(|error| api::fault(&super::codes::SAGA, &error))? {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
 }
