@@ -152,3 +152,29 @@ fn a_thousand_reloads_open_nothing() -> Result<()> {
     reload_under_load(500, mount)?;
     reload_under_load(500, rewrite)
 }
+
+#[test]
+fn the_apps_of_one_process_each_call_their_own_endpoint() -> Result<()> {
+    let bank = App::start(|incoming| Reply::status(200).body(incoming.path.clone()))?;
+    let folder = Folder::new("endpoints")?;
+    let apps = ["shop", "billing"].map(|id| (id, ports::free()));
+    let mut run_file = "version: 1\napps:\n".to_owned();
+    for (id, port) in apps {
+        let endpoint = format!(
+            "{{apiVersion: dapr.io/v1alpha1, kind: HTTPEndpoint, metadata: {{name: bank}}, spec: {{baseUrl: 'http://127.0.0.1:{}/{id}'}}}}",
+            bank.port
+        );
+        folder.write(&format!("{id}/bank.yaml"), &endpoint)?;
+        run_file += &format!(
+            "- {{appID: {id}, appDirPath: ., resourcesPath: {id}, command: [sleep, '600'], daprHTTPPort: {port}, daprGRPCPort: {}}}\n",
+            ports::free()
+        );
+    }
+    let _node = Start::run_file(&folder.write("dapr.yaml", &run_file)?).launch()?;
+    // The last app first, so that both have started.
+    for (id, port) in apps.into_iter().rev() {
+        let call = || http::send(port, "GET", "/v1.0/invoke/bank/method/pay", &[], b"").ok();
+        assert_eq!(eventually("the app", call).text(), format!("/{id}/pay"));
+    }
+    Ok(())
+}

@@ -710,8 +710,8 @@ impl Node {
         Ok(())
     }
 
-    /// Makes the HTTP endpoints of all apps callable. Names are process-wide: on a clash, the later app's endpoint
-    /// wins.
+    /// Lets all apps of the process call the HTTP endpoints without scopes. An app's own endpoint of a name comes first, and
+    /// then that of the last app.
     fn merge_endpoints(&self) {
         let sidecars = self.sidecars().clone();
         self.directory.set_endpoints(sidecars.iter().flat_map(|one| one.endpoints()).collect());

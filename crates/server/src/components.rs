@@ -9,10 +9,12 @@ use crate::{
     middleware::Pipeline,
     policies::{CallPolicies, ComponentPolicy},
 };
+use outrigger_calls::HttpEndpoint;
 use outrigger_resources::{
     Configuration, Subscription, WorkflowAccessPolicy, saga::WorkflowResource,
     type_catalog::HostPort,
 };
+use percent_encoding::percent_decode_str;
 use std::{
     any::{Any, TypeId},
     collections::BTreeMap,
@@ -129,7 +131,20 @@ pub struct Components {
     pub configuration: Option<Arc<Configuration>>,
 }
 
+impl Component for HttpEndpoint {}
+
 impl Components {
+    /// The app's own HTTP endpoint at `address`, which may be percent-encoded. The directory is shared by the apps of a process,
+    /// so it has no endpoint with scopes.
+    pub(crate) fn endpoint(&self, address: &str) -> Option<Arc<HttpEndpoint>> {
+        // Every call comes by here, and most apps have none.
+        if self.endpoints.is_empty() {
+            return None;
+        }
+        let name = percent_decode_str(address).decode_utf8().ok()?;
+        self.of::<HttpEndpoint>().get(&*name).cloned()
+    }
+
     /// The components of the kind `T`.
     #[must_use]
     pub fn of<T: Component>(&self) -> &Named<T> {

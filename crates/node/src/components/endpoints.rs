@@ -7,7 +7,7 @@ use outrigger_calls::{
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_resources::EndpointRecords;
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 impl Builder<'_> {
     pub(super) fn add_endpoint(
@@ -63,7 +63,11 @@ impl Builder<'_> {
         let limits = limits.unwrap_or_default();
         let external = || outbound.external(name, &base, tls.as_ref(), location, limits);
         let own = own.then(external);
-        self.endpoints.push(HttpEndpoint { name: name.clone(), base, headers, tls, own });
+        let built = HttpEndpoint { name: name.clone(), base, headers, tls, own };
+        if endpoint.head.scopes.is_empty() {
+            self.endpoints.push(built.clone());
+        }
+        self.built.insert(name.clone(), Arc::new(built));
         self.built.endpoints.push(name.clone());
         self.issues.extend(issues);
         Ok(())

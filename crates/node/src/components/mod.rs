@@ -82,7 +82,7 @@ const IN_FLIGHT_DEFAULT: u32 = 64;
 /// Everything that is built from an app's resources.
 pub(super) struct Built {
     pub(super) components: Components,
-    /// Named external services.
+    /// The HTTP endpoints without scopes, which the other apps of the process may call too.
     pub(super) endpoints: Vec<HttpEndpoint>,
     /// The inbound policy for calls to the app.
     pub(super) inbound: Option<Inbound>,

@@ -98,13 +98,7 @@ pub(crate) async fn resolve(
     let Settings { call_timeout, request_timeout, .. } = host.settings;
     let default_deadline = Deadline::after(&*host.world, call_timeout.min(request_timeout));
     let deadline = named.map_or(default_deadline, |named| named.earliest(default_deadline));
-    if let Some(started) = host.directory.until_started()
-        && host.directory.resolve(address, &host.namespace).is_err()
-    {
-        let patience = deadline.earliest(Deadline::after(&*host.world, START_WAIT));
-        within(&*host.world, patience, started).await.unwrap_or_default();
-    }
-    let found = host.directory.find(address, &host.namespace, deadline).await;
+    let found = find(host, address, deadline).await;
     let components = host.components.load();
     let (target, is_absent) = match found {
         Ok(target) => (target, false),
@@ -144,6 +138,20 @@ pub(crate) async fn resolve(
     Ok(callee)
 }
 
+/// The target that `address` names for the app of `host`.
+async fn find(host: &Host, address: &str, deadline: Deadline) -> Result<Target, CallError> {
+    if let Some(endpoint) = host.components.load().endpoint(address) {
+        return Ok(Target::Endpoint(endpoint));
+    }
+    if let Some(started) = host.directory.until_started()
+        && host.directory.resolve(address, &host.namespace).is_err()
+    {
+        let patience = deadline.earliest(Deadline::after(&*host.world, START_WAIT));
+        within(&*host.world, patience, started).await.unwrap_or_default();
+    }
+    host.directory.find(address, &host.namespace, deadline).await
+}
+
 /// The policy of calls to `address`, for an operator; `None` if none applies.
 ///
 /// # Errors
@@ -157,7 +165,7 @@ pub(crate) async fn policy(
     if let Some(known) = host.components.load().calls.known(address) {
         return Ok(Some(known));
     }
-    let target = host.directory.find(address, &host.namespace, deadline).await?;
+    let target = find(host, address, deadline).await?;
     Ok(host.components.load().calls.of(&target, &host.namespace))
 }
 

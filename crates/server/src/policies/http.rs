@@ -97,7 +97,8 @@ fn as_called(host: &Host, target: &str) -> String {
         return target.to_owned();
     };
     let is_own = storage_name(namespace, id) == storage_name(&host.namespace, id);
-    let is_endpoint = matches!(host.directory.resolve(id, namespace), Ok(Target::Endpoint(_)));
+    let is_endpoint = host.components.load().endpoint(id).is_some()
+        || matches!(host.directory.resolve(id, namespace), Ok(Target::Endpoint(_)));
     if is_own || is_endpoint { id.to_owned() } else { format!("{id}.{namespace}") }
 }
 
