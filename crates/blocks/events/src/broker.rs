@@ -185,10 +185,10 @@ impl Broker {
         self.shared.to_sweep.send_if_modified(|_| is_new);
     }
 
-    /// Sets how long dead letters stay in a topic without groups. The longest time that an app has set applies. If none has,
-    /// they stay until they are redriven or discarded.
-    pub fn keep_dead_letters_for(&self, app: &str, time: Option<Duration>) {
-        let is_new = self.shared.retentions.set_for_dead_letters(app, time);
+    /// Sets how long the dead letters of `group`, which is that of `app`, stay in a topic without groups. Without a time they stay
+    /// until they are redriven or discarded.
+    pub fn keep_dead_letters_for(&self, app: &str, group: &str, time: Option<Duration>) {
+        let is_new = self.shared.retentions.set_for_dead_letters(app, group, time);
         self.shared.to_sweep.send_if_modified(|_| is_new);
     }
 

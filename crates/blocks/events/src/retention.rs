@@ -6,7 +6,7 @@
 use crate::{
     KeepHandled,
     sweep::millis,
-    tables::{RETENTIONS, Retention},
+    tables::{DeadLetterLimit, RETENTIONS, Retention},
 };
 use outrigger_keyspace::{Level, Space, StoreFault, Write};
 use outrigger_work::{Scan, once::remember};
@@ -36,8 +36,14 @@ impl Retentions {
     }
 
     /// Returns whether that is a change.
-    pub(crate) fn set_for_dead_letters(&self, app: &str, time: Option<Duration>) -> bool {
-        self.change(app, |own| own.dead_letters_ms = time.map(millis))
+    pub(crate) fn set_for_dead_letters(
+        &self,
+        app: &str,
+        group: &str,
+        time: Option<Duration>,
+    ) -> bool {
+        let limit = |time| DeadLetterLimit { group: group.to_owned(), time_ms: millis(time) };
+        self.change(app, |own| own.dead_letters = time.map(limit))
     }
 
     fn change(&self, app: &str, change: impl FnOnce(&mut Retention)) -> bool {

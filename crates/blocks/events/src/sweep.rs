@@ -128,13 +128,10 @@ async fn delete_batches(
         messages: one.messages.unwrap_or(u64::MAX),
         bytes: one.bytes,
     };
-    let dead_letters_ms = match shared.settings.copies_of {
-        // The other system has the originals. Its consumers handle those, which never removes a copy.
-        Some(_) => Some(millis(shared.settings.retention)),
-        None => retentions.iter().filter_map(|one| one.dead_letters_ms).max(),
-    };
+    let dead_letters = retentions.iter().filter_map(|one| one.dead_letters.as_ref());
     let kept = Retained {
-        dead_letters: dead_letters_ms.map(before),
+        dead_letters: dead_letters.map(|it| (it.group.clone(), before(it.time_ms))).collect(),
+        has_copies: shared.settings.copies_of.is_some(),
         without_groups: before(millis(shared.settings.retention)),
         handled: retentions.iter().filter(|one| one.time_ms > 0).map(limits).collect(),
         newest: retentions.iter().any(|one| one.compacts(topic)),
@@ -153,8 +150,11 @@ async fn delete_batches(
 struct Retained {
     /// A topic without groups keeps messages published after this time.
     without_groups: Wall,
-    /// It keeps the dead letters from after this time, or all of them.
-    dead_letters: Option<Wall>,
+    /// It keeps the dead letters of these groups from after these times, and all of other groups.
+    dead_letters: Vec<(String, Wall)>,
+    /// Whether its dead letters are copies of those in another system. Handling them there removes no copy, so these get no
+    /// more time than other messages.
+    has_copies: bool,
     /// A topic with groups keeps the handled messages that are within any of these.
     handled: BTreeSet<Limits>,
     /// The newest message of each key.
@@ -165,8 +165,13 @@ impl Retained {
     /// Whether a topic without groups keeps the stored message `value`. An undecodable one is not kept.
     fn keeps_unread(&self, value: &Bytes) -> bool {
         let Ok(mut message) = Message::decode_record(value.clone()) else { return false };
-        let is_dead_letter = Notes::take(&mut message.metadata).is_some();
-        let cutoff = if is_dead_letter { self.dead_letters } else { Some(self.without_groups) };
+        let cutoff = match Notes::take(&mut message.metadata) {
+            Some(notes) if !self.has_copies => {
+                let limits = self.dead_letters.iter().filter(|(group, _)| *group == notes.group);
+                limits.map(|(_, cutoff)| *cutoff).min()
+            }
+            _ => Some(self.without_groups),
+        };
         cutoff.is_none_or(|cutoff| message.published_at_ms > cutoff.0)
     }
 }

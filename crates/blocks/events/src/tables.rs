@@ -87,9 +87,18 @@ pub(crate) struct Retention {
     pub(crate) bytes: Option<u64>,
     #[prost(string, repeated, tag = "4")]
     pub(crate) newest_of: Vec<String>,
-    /// How long dead letters stay in a topic without groups, if the app has limited that.
-    #[prost(uint64, optional, tag = "5")]
-    pub(crate) dead_letters_ms: Option<u64>,
+    /// Set if the app has limited how long its dead letters stay.
+    #[prost(message, optional, tag = "5")]
+    pub(crate) dead_letters: Option<DeadLetterLimit>,
+}
+
+/// How long the dead letters of one consumer group stay in a topic without groups.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct DeadLetterLimit {
+    #[prost(string, tag = "1")]
+    pub(crate) group: String,
+    #[prost(uint64, tag = "2")]
+    pub(crate) time_ms: u64,
 }
 
 /// A counter of the key space: 8 bytes, little-endian, moved by `Write::Add`.

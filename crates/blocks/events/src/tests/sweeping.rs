@@ -143,13 +143,13 @@ async fn dead_letters_stay_until_they_are_discarded_or_their_own_retention_ends(
     asked.dead_letter_topic = Some("t".to_owned());
     let _handle = subscribe(&broker, asked, &dropping).await;
     setup.publish(&broker, "orders", &["a", "b"]).await;
+    broker.keep_dead_letters_for("billing", "other", Some(day));
     setup.pass(day * 9).await;
     assert_eq!(stored(&setup).await, 2);
 
     let discard = DeadLetterAction::Discard;
     broker.settle_dead_letters("t", &Filter::default(), 1, &discard).await.unwrap();
-    broker.keep_dead_letters_for("shop", Some(day));
-    broker.keep_dead_letters_for("billing", Some(day * 11));
+    broker.keep_dead_letters_for("shop", "g", Some(day * 11));
     setup.pass(day).await;
     assert_eq!(stored(&setup).await, 1);
     setup.pass(day * 2).await;
