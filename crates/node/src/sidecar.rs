@@ -394,6 +394,9 @@ impl Sidecar {
                 "Component loaded: {name} ({type_name}/{version})"
             );
         }
+        for change in built.broker_changes {
+            change.apply();
+        }
         node.notice(built.notices.into_iter().map(Notice::plain));
         let milder = loaded.issues.iter().filter(|issue| issue.severity != Severity::Error);
         let milder = milder.chain(&built.issues);

@@ -92,6 +92,8 @@ pub(super) struct Built {
     pub(super) issues: Vec<Issue>,
     /// The secrets that the resources refer to.
     pub(super) secrets: Fetched,
+    /// What changes in the brokers that are in use.
+    pub(super) broker_changes: Vec<retention::BrokerChange>,
 }
 
 /// Builds everything in `loaded` that applies to `app`. At a reload, `previous` has the components and secrets in use.
@@ -124,6 +126,7 @@ pub(super) async fn build(
         fetched: Fetched::after(previous.map(|(_, secrets)| secrets), &*node.world),
         offers: BTreeMap::new(),
         shards: Vec::new(),
+        broker_changes: Vec::new(),
         plugged: None,
         ping: Arc::default(),
     };
@@ -163,9 +166,10 @@ pub(super) async fn build(
         }
     }
     builder.add_gateway(loaded)?;
-    let Builder { built: components, endpoints, notices, issues, fetched, .. } = builder;
+    let Builder { built: components, endpoints, notices, issues, fetched, broker_changes, .. } =
+        builder;
     let inbound = inbound(&policies, &app.id, node)?;
-    Ok(Built { components, endpoints, inbound, notices, issues, secrets: fetched })
+    Ok(Built { components, endpoints, inbound, notices, issues, secrets: fetched, broker_changes })
 }
 
 /// The policy of the calls that reach the app.
@@ -195,6 +199,7 @@ struct Builder<'a> {
     offers: BTreeMap<String, Result<Offer, String>>,
     /// The components that are shards. None is replaced by the embedded store, to which a move would take real keys.
     shards: Vec<String>,
+    broker_changes: Vec<retention::BrokerChange>,
     /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
     /// The ping that the connector of the component being built has offered.
@@ -538,11 +543,7 @@ impl Builder<'_> {
             }
             _ => {
                 let broker = self.node.engines.broker(backend, name)?;
-                broker.keep_handled_for(&app, retention::handled_retention(settings)?);
-                broker.keep_dead_letters_for(&app, retention::dead_letter_retention(settings)?);
-                let base = component.origin.file.parent().unwrap_or(Path::new(""));
-                let context = self.connector_context(component);
-                broker.set_claim_check(claim_check::open(settings, base, &context)?);
+                self.configure_broker(&broker, component, settings, group)?;
                 (broker.into(), in_flight)
             }
         };

@@ -1,10 +1,65 @@
-//! Retention settings of a broker: what its topics keep of the events that every group has handled, and of dead letters.
+//! The settings of an embedded broker that say what its topics keep, and where.
 
-use outrigger_events::KeepHandled;
-use outrigger_resources::{Issue, Settings, spellings};
-use std::time::Duration;
+use super::Builder;
+use outrigger_command::failure::Failure;
+use outrigger_connectors::claim_check;
+use outrigger_events::{Broker, ClaimCheck, KeepHandled, api::PubsubComponent};
+use outrigger_resources::{Component, Issue, Settings, spellings};
+use outrigger_server::storage_name;
+use std::{path::Path, sync::Arc, time::Duration};
 
-pub(super) fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, Issue> {
+/// What an app asks of an embedded broker. The broker outlives a reload, so it must not get these from one that is refused.
+pub(crate) struct BrokerChange {
+    broker: Arc<Broker>,
+    /// The app's storage name.
+    app: String,
+    group: String,
+    handled: KeepHandled,
+    dead_letters: Option<Duration>,
+    claim_check: Option<ClaimCheck>,
+}
+
+impl BrokerChange {
+    pub(crate) fn apply(self) {
+        self.broker.keep_handled_for(&self.app, self.handled);
+        self.broker.keep_dead_letters_for(&self.app, &self.group, self.dead_letters);
+        self.broker.set_claim_check(self.claim_check);
+    }
+}
+
+impl Builder<'_> {
+    /// Gives an embedded broker the settings of `component`: at once if it is new, or else when the reload is applied.
+    pub(super) fn configure_broker(
+        &mut self,
+        broker: &Arc<Broker>,
+        component: &Component,
+        settings: &Settings<'_>,
+        group: &str,
+    ) -> Result<(), Failure> {
+        let base = component.origin.file.parent().unwrap_or(Path::new(""));
+        let context = self.connector_context(component);
+        let change = BrokerChange {
+            broker: Arc::clone(broker),
+            app: storage_name(&self.app.namespace, &self.app.id),
+            group: group.to_owned(),
+            handled: handled_retention(settings)?,
+            dead_letters: dead_letter_retention(settings)?,
+            claim_check: claim_check::open(settings, base, &context)?,
+        };
+        if self
+            .previous
+            .is_some_and(|all| all.of::<PubsubComponent>().contains_key(&component.head.name))
+        {
+            self.broker_changes.push(change);
+        } else {
+            // A broker that has just been opened soon deletes what nobody has asked it to keep.
+            change.apply();
+        }
+        Ok(())
+    }
+}
+
+fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, Issue> {
     let time = settings.text("keepHandled").map(spellings::duration).transpose();
     let time = time.map_err(|_| settings.malformed("keepHandled", "a duration such as 24h"))?;
     let messages = settings.integer("keepHandledCount", 1..=i64::MAX)?;
@@ -23,7 +78,7 @@ pub(super) fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, 
 }
 
 /// How long dead letters stay that nobody subscribes to; `None` for ever.
-pub(super) fn dead_letter_retention(settings: &Settings<'_>) -> Result<Option<Duration>, Issue> {
+fn dead_letter_retention(settings: &Settings<'_>) -> Result<Option<Duration>, Issue> {
     const NAME: &str = "keepDeadLetters";
     match settings.text(NAME).map(spellings::duration) {
         None => Ok(None),

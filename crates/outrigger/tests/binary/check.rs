@@ -264,3 +264,31 @@ fn strict_resources_holds_for_the_tokens_subfolders_and_reloads_of_a_sidecar() {
     sandbox.file("resources/a.yaml", store);
     running.until("component a added");
 }
+
+#[test]
+fn a_refused_reload_leaves_the_broker_as_it_was() {
+    let sandbox = Sandbox::new();
+    let component = |type_name: &str, entries: &str| {
+        format!(
+            "---\n{{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {{name: {type_name}}}, spec: {{type: {type_name}, metadata: [{entries}]}}}}\n"
+        )
+    };
+    let broker = |folder: &str| {
+        let entries = format!(
+            "{{name: claimCheckStore, value: ../{folder}}}, {{name: claimCheckThreshold, value: 1Ki}}"
+        );
+        component("pubsub.outrigger", &entries)
+    };
+    let files_in =
+        |folder| std::fs::read_dir(sandbox.path().join(folder)).map_or(0, Iterator::count);
+    sandbox.file("resources/a.yaml", &broker("old"));
+    let (mut running, port) =
+        sandbox.sidecar(&["--resources-path", "resources", "--data-dir", "data"]);
+    // This fails only when it is built, which is after the broker.
+    let binding = component("bindings.cron", "{name: schedule, value: never}");
+    sandbox.file("resources/a.yaml", &(broker("new") + &binding));
+    running.until("the old ones stay in force");
+    let large = format!("{:?}", "x".repeat(10_000));
+    assert_eq!(http(port, "POST", "/v1.0/publish/pubsub.outrigger/orders", &large).status, 204);
+    assert_eq!((files_in("old"), files_in("new")), (1, 0));
+}
