@@ -26,7 +26,7 @@ use outrigger_command::{
 use outrigger_coordination::App;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_resources::{
-    AccessControl, Action, Configuration, Issue, Severity, system::is_unresolved,
+    AccessControl, Action, Configuration, Head, Issue, Severity, system::is_unresolved,
 };
 use outrigger_server::{
     AppConnection, HealthWatch, Host, HostParts, Registered, Settings, Surface, problems::Reported,
@@ -70,7 +70,7 @@ struct State {
     health: Option<AppHealth>,
     /// Whether the app is listening.
     attached: bool,
-    endpoints: Vec<HttpEndpoint>,
+    endpoints: Vec<(Head, HttpEndpoint)>,
     secrets: Arc<Fetched>,
     /// The listed problems of its resources, such as a secret that is missing.
     unresolved: Vec<Reported>,
@@ -370,7 +370,7 @@ impl Sidecar {
         &self.host
     }
 
-    pub(super) fn endpoints(&self) -> Vec<HttpEndpoint> {
+    pub(super) fn endpoints(&self) -> Vec<(Head, HttpEndpoint)> {
         self.state().endpoints.clone()
     }
 

@@ -121,6 +121,13 @@ fn of_components() -> Vec<Door> {
     let endpoint = document("HTTPEndpoint", "bank", &format!("baseUrl: '{ISSUER}'"));
     vec![
         Door::new(RESOURCE, scoped(&store, "guest"), shop_saves).opens_with("guest", "shop"),
+        Door::new(
+            RUN_FILE,
+            APPS.replace("appID: shop,", "appID: shop, env: {NAMESPACE: test},"),
+            shop_calls_bank,
+        )
+        .opens_with("test", "prod")
+        .beside(RESOURCE, endpoint.replace("name: bank", "name: bank, namespace: prod")),
         Door::new(RESOURCE, scoped(&endpoint, "guest"), shop_calls_bank)
             .opens_with("guest", "shop"),
         Door::new(RESOURCE, component("statestore", "state.outrigger", &key), card_is_on_disk)

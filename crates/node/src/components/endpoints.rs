@@ -64,9 +64,7 @@ impl Builder<'_> {
         let external = || outbound.external(name, &base, tls.as_ref(), location, limits);
         let own = own.then(external);
         let built = HttpEndpoint { name: name.clone(), base, headers, tls, own };
-        if endpoint.head.scopes.is_empty() {
-            self.endpoints.push(built.clone());
-        }
+        self.endpoints.push((endpoint.head.clone(), built.clone()));
         self.built.insert(name.clone(), Arc::new(built));
         self.built.endpoints.push(name.clone());
         self.issues.extend(issues);

@@ -82,8 +82,8 @@ const IN_FLIGHT_DEFAULT: u32 = 64;
 /// Everything that is built from an app's resources.
 pub(super) struct Built {
     pub(super) components: Components,
-    /// The HTTP endpoints without scopes, which the other apps of the process may call too.
-    pub(super) endpoints: Vec<HttpEndpoint>,
+    /// The HTTP endpoints, each with the head that says which apps may call it.
+    pub(super) endpoints: Vec<(Head, HttpEndpoint)>,
     /// The inbound policy for calls to the app.
     pub(super) inbound: Option<Inbound>,
     /// Notices for the user, one line each.
@@ -190,7 +190,7 @@ struct Builder<'a> {
     previous: Option<&'a Components>,
     previous_secrets: Option<&'a Fetched>,
     built: Components,
-    endpoints: Vec<HttpEndpoint>,
+    endpoints: Vec<(Head, HttpEndpoint)>,
     notices: Vec<String>,
     issues: Vec<Issue>,
     /// The secrets that settings refer to.
