@@ -225,7 +225,9 @@ fn an_event_comes_again_until_the_actions_of_its_response_succeed() -> Result<()
         Reply::json(&match calls.fetch_add(1, std::sync::atomic::Ordering::SeqCst) {
             0 => json!({"storeName": "gone", "state": [{"key": "a", "value": 1}]}),
             1 => json!({"to": ["gone"], "data": 1}),
-            _ => json!({"to": ["ann@example.com"]}),
+            _ => {
+                json!({"to": ["ann@example.com"], "data": "hi", "storeName": "Main St", "state": "CA"})
+            }
         })
     })?;
     let entries = "{name: schedule, value: '@every 2s'}, {name: direction, value: input}";

@@ -190,7 +190,7 @@ impl BindingCall<'_> {
             Ok(response) => response,
             Err(failure) => return Ok(Err(failure)),
         };
-        if let Some(actions) = actions.filter(|actions| !actions.is_accidental(self.host))
+        if let Some(actions) = actions
             && let Err(fault) = actions.execute(self.host, trace).await
         {
             let reason = format!("the actions in the app's response failed: {fault}");
@@ -245,7 +245,7 @@ impl BindingCall<'_> {
         if !status.is_success() {
             return failed(Class::Http(status.as_u16()), format!("the app answered {status}"));
         }
-        let actions = ResponseActions::of_json(&content);
+        let actions = ResponseActions::of_json(&content, self.host);
         Ok(Ok((content, actions)))
     }
 
@@ -294,6 +294,11 @@ any_case! {
     }
 }
 
+fn may_name_component(text: &str) -> bool {
+    text.contains(char::is_alphabetic)
+        && text.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c))
+}
+
 /// The state items to save, in the app's wire format.
 enum StateItems {
     Json(Bytes),
@@ -312,14 +317,22 @@ struct ResponseActions {
 }
 
 impl ResponseActions {
-    /// `None` if the response contains no actions.
-    fn of_json(content: &Bytes) -> Option<Self> {
+    /// `None` if the response contains no actions. An ordinary response may have fields of the same names, such as the `state` of an
+    /// address or the `to` of a mail, and those must not fail the event.
+    fn of_json(content: &Bytes, host: &Host) -> Option<Self> {
         let parsed: AppResponse<'_> = serde_json::from_slice(content).ok()?;
         let piece = |json: &RawValue| content.slice_ref(json.get().as_bytes());
-        let save = parsed.store.zip(parsed.state.map(|state| StateItems::Json(piece(state))));
+        let components = host.components.load();
+        let exists = |name: &str| components.registered.iter().any(|it| it.name == name);
+        let save = parsed.store.zip(parsed.state);
+        let save =
+            save.filter(|(store, state)| exists(store) || state.get().starts_with(['[', '{']));
+        let has_other_field = save.is_some() || parsed.content.is_some();
+        let means_binding =
+            |name: &String| exists(name) || has_other_field && may_name_component(name);
         let actions = Self {
-            save,
-            to: parsed.to.unwrap_or_default(),
+            save: save.map(|(store, items)| (store, StateItems::Json(piece(items)))),
+            to: parsed.to.filter(|names| names.iter().any(means_binding)).unwrap_or_default(),
             data: parsed.content.map_or(Bytes::from_static(NO_DATA), piece),
             parallel: parsed.concurrency.is_some_and(|word| word.eq_ignore_ascii_case("parallel")),
         };
@@ -332,13 +345,6 @@ impl ResponseActions {
         let save = (!states.is_empty()).then_some((store_name, StateItems::Grpc(states)));
         let has_actions = save.is_some() || !to.is_empty();
         (data.clone(), has_actions.then_some(Self { save, to, data, parallel }))
-    }
-
-    /// Whether the response only happens to have a list called `to`, as one that echoes a mail does.
-    fn is_accidental(&self, host: &Host) -> bool {
-        let components = host.components.load();
-        let is_binding = |name: &String| components.of::<BindingComponent>().contains_key(name);
-        self.save.is_none() && self.data == NO_DATA && !self.to.iter().any(is_binding)
     }
 
     async fn execute(self, host: &Host, trace: &Trace) -> Result<(), Fault> {
