@@ -285,7 +285,8 @@ impl<'a> Audit<'a> {
         }
         let has_rewrite =
             other.rule.filters.path.is_some() || probe.guarded.rule.filters.path.is_some();
-        let is_plain = !has_rewrite && self.guard_of(other.rule).is_none();
+        let is_plain =
+            !has_rewrite && !probe.is_one_level_of(winner) && self.guard_of(other.rule).is_none();
         match whereabouts {
             Whereabouts::OtherGateway => None,
             Whereabouts::Here | Whereabouts::Astray if is_plain => Some(Severity::Error),

@@ -97,13 +97,16 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
 fn a_guard_and_an_open_rule_may_share_a_prefix() {
     let prefix = "path: {value: /admin}";
     let expression = |text| format!("path: {{type: RegularExpression, value: '{text}'}}");
-    for (open, guarded, host, is_refused) in [
-        (prefix, "path: {value: /admin}, method: POST", "shop.example", false),
-        (prefix, "path: {value: /admin}, method: POST", "shpo.example", true),
-        (prefix, "path: {value: /admin}, method: POST", "office", false),
-        (prefix, "path: {value: /admin, type: Exact}", "shpo.example", true),
-        (&expression("/admin/[^/]+"), prefix, "shop.example", false),
-        (&expression("/admin/.*"), prefix, "shop.example", true),
+    let passed = "errors: 0, warnings: 0";
+    let warned = "errors: 0, warnings: 1";
+    let refused = "errors: 1";
+    for (open, guarded, host, expected) in [
+        (prefix, "path: {value: /admin}, method: POST", "shop.example", passed),
+        (prefix, "path: {value: /admin}, method: POST", "shpo.example", refused),
+        (prefix, "path: {value: /admin}, method: POST", "office", passed),
+        (prefix, "path: {value: /admin, type: Exact}", "shpo.example", refused),
+        (&expression("/admin/[^/]+"), prefix, "shop.example", warned),
+        (&expression("/admin/.*"), prefix, "shop.example", refused),
     ] {
         let sandbox = Sandbox::new();
         let routes = ROUTES.replace("backendRefs", &format!("matches: [{{{open}}}], backendRefs"));
@@ -113,8 +116,7 @@ fn a_guard_and_an_open_rule_may_share_a_prefix() {
             &GUARDED.replace(prefix, guarded).replace("shop.example", host),
         );
         let checked = stdout(&sandbox.output(&["check"]));
-        let expected = format!("errors: {}, warnings: 0", u8::from(is_refused));
-        assert!(checked.contains(&expected), "{open}, {guarded}, {host}: {checked}");
+        assert!(checked.contains(expected), "{open}, {guarded}, {host}: {checked}");
     }
 }
 

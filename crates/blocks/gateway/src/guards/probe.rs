@@ -160,11 +160,17 @@ impl<'a> Probe<'a> {
         let is_equal = other_start == own_start
             && winner.spec.kind == self.one.kind
             && winner.spec.method == self.one.method;
-        // An expression has precedence over every prefix. One that takes only one level below the guard is an exception.
-        let overrules = winner.spec.kind == PathMatch::Regex
-            && self.path.ends_with(ANY_PATH)
-            && expression_of(&winner.spec)
-                .is_some_and(|it| it.is_match(&format!("{}{ANY_PATH}", self.path)));
+        // An expression has precedence over every prefix.
+        let overrules = winner.spec.kind == PathMatch::Regex && self.path.ends_with(ANY_PATH);
         at_same_host && (is_equal || overrules)
+    }
+
+    /// Whether `winner` is an expression for just one level below the guard, such as `/users/[^/]+`. That may be an exception.
+    pub(super) fn is_one_level_of(&self, winner: &Entry) -> bool {
+        let deeper = format!("{}{ANY_PATH}", self.path);
+        winner.spec.kind == PathMatch::Regex
+            && self.one.kind == PathMatch::Prefix
+            && start_of(&winner.spec) == start_of(self.one)
+            && expression_of(&winner.spec).is_some_and(|expression| !expression.is_match(&deeper))
     }
 }
