@@ -710,15 +710,13 @@ impl Node {
         Ok(())
     }
 
-    /// Shares the HTTP endpoints without scopes whose namespace admits every app of the process. An app's own endpoint of a name comes
+    /// Shares the HTTP endpoints without scopes and credentials among the apps of the process. An app's own endpoint of a name comes
     /// first, and then that of the last app.
     fn merge_endpoints(&self) {
         let sidecars = self.sidecars().clone();
         let mut endpoints: Vec<_> = sidecars.iter().flat_map(|one| one.endpoints()).collect();
         for app in sidecars.iter().map(|one| one.settings()) {
-            endpoints.retain(|(head, _)| {
-                head.scopes.is_empty() && head.applies_to(&app.id, Some(&app.namespace))
-            });
+            endpoints.retain(|(head, _)| head.applies_to(&app.id, Some(&app.namespace)));
         }
         self.directory.set_endpoints(endpoints.into_iter().map(|(_, it)| it).collect());
     }

@@ -128,6 +128,13 @@ fn of_components() -> Vec<Door> {
         )
         .opens_with("test", "prod")
         .beside(RESOURCE, endpoint.replace("name: bank", "name: bank, namespace: prod")),
+        Door::new(
+            "guest/bank.yaml",
+            endpoint.replace("baseUrl", "headers: [{name: key, value: hush}], baseUrl"),
+            shop_calls_bank,
+        )
+        .opens_with("{name: key, value: hush}", "")
+        .beside(RUN_FILE, APPS.replace("appID: guest,", "appID: guest, resourcesPath: guest,")),
         Door::new(RESOURCE, scoped(&endpoint, "guest"), shop_calls_bank)
             .opens_with("guest", "shop"),
         Door::new(RESOURCE, component("statestore", "state.outrigger", &key), card_is_on_disk)

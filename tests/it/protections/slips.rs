@@ -123,9 +123,7 @@ fn try_slips(step: usize) -> Result<()> {
             }
         }
         let document = plain_value(&right).map_err(|why| anyhow!("{right}: {why}"))?;
-        let samples = Sample::all_in(&document);
-        ensure!(!samples.is_empty(), "no declared setting in {right}");
-        for sample in samples {
+        for sample in Sample::all_in(&document) {
             let mut slips = sample.slips(seed + tried);
             let mistakes = slips.len();
             slips.extend(sample.other_spellings());
@@ -141,6 +139,7 @@ fn try_slips(step: usize) -> Result<()> {
             }
         }
     }
+    ensure!(tried * step > 1_000, "only {tried} slips");
     ensure!(wrong.is_empty(), "{}", wrong.join("\n\n"));
     Ok(())
 }

@@ -64,7 +64,12 @@ impl Builder<'_> {
         let external = || outbound.external(name, &base, tls.as_ref(), location, limits);
         let own = own.then(external);
         let built = HttpEndpoint { name: name.clone(), base, headers, tls, own };
-        self.endpoints.push((endpoint.head.clone(), built.clone()));
+        let has_credentials =
+            !built.headers.is_empty() || built.tls.is_some() || endpoint.base_url.contains('@');
+        // Then it is only a name for a URL, which every app could call anyway.
+        if !has_credentials && endpoint.head.scopes.is_empty() {
+            self.endpoints.push((endpoint.head.clone(), built.clone()));
+        }
         self.built.insert(name.clone(), Arc::new(built));
         self.built.endpoints.push(name.clone());
         self.issues.extend(issues);

@@ -49,8 +49,8 @@ use outrigger_events::{
 use outrigger_keyspace::Durability;
 use outrigger_locks::api::{LOCK_CAPABILITIES, LockComponent};
 use outrigger_resources::{
-    Body, Component, ComponentBlock, Configuration, Direction, Issue, NamedValue, Other, Settings,
-    Severity, Templates, ValueSource, spellings,
+    Body, Component, ComponentBlock, Configuration, Direction, Head, Issue, NamedValue, Other,
+    Settings, Severity, Templates, ValueSource, spellings,
     type_catalog::{self, Block, HostPort},
 };
 use outrigger_secrets::{EnvSecrets, FileSecrets, SecretStore, api::SecretComponent};
@@ -82,7 +82,7 @@ const IN_FLIGHT_DEFAULT: u32 = 64;
 /// Everything that is built from an app's resources.
 pub(super) struct Built {
     pub(super) components: Components,
-    /// The HTTP endpoints, each with the head that says which apps may call it.
+    /// The HTTP endpoints that other apps of the process may call too, if all are in the namespace of the head.
     pub(super) endpoints: Vec<(Head, HttpEndpoint)>,
     /// The inbound policy for calls to the app.
     pub(super) inbound: Option<Inbound>,
