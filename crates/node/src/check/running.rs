@@ -3,7 +3,10 @@
 use super::{Files, Strictness, Subject, route_findings};
 use crate::{Node, Notice, resources};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_resources::{Body, Issue, Origin, Severity, system};
+use outrigger_resources::{
+    Body, Issue, Origin, Severity,
+    system::{self, Extent},
+};
 use outrigger_server::{
     Host,
     problems::{self, ListedProblem, Reported},
@@ -52,8 +55,12 @@ impl Node {
 
     /// The findings, and whether documents are missing from them for errors of their own.
     fn check_files(&self) -> (Vec<Issue>, bool) {
-        let subject = self.watched().subject.clone();
+        let mut subject = self.watched().subject.clone();
         let strictness = self.settings.strictness;
+        if strictness == Strictness::Strict && subject.extent == Extent::RunFile {
+            // As for `outrigger check`, an app that the run file lacks is a mistake.
+            subject.extent = Extent::Whole;
+        }
         let files = Files::read(&subject, strictness, &self.environment, &self.resources);
         let mut findings = files.system().findings();
         if strictness == Strictness::Strict {

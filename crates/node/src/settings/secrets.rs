@@ -113,6 +113,13 @@ fn likeness(given: &str, meant: &str) -> Option<Likeness> {
         let is_ours = meant.first() == Some(&"OUTRIGGER");
         return Some(if is_ours { Likeness::Typo } else { Likeness::Similar });
     }
+    // `DAPR_API_KEY`. Many apps have an `APP_API_KEY` of their own.
+    if let ([start @ .., "KEY" | "SECRET"], [known @ .., "TOKEN"]) = (&given[..], &meant[..])
+        && start == known
+        && start.first() != Some(&"APP")
+    {
+        return Some(Likeness::Similar);
+    }
     if given.len() != meant.len() {
         // `DAPR_TOKEN`. Many apps have an `APP_TOKEN` of their own.
         let lacks_middle =
@@ -204,10 +211,13 @@ mod tests {
             "OUTRIGGER_FENCING_TOKEN",
             "OUTRIGGER_PORT",
             "API_TOKEN",
+            "APP_API_KEY",
         ] {
             assert!(start(&[(name, "a")]).unwrap().is_empty(), "{name}");
         }
-        for name in ["APM_API_TOKEN", "APP_AI_TOKEN", "APP_API_TOKEN2", "Dapr__ApiToken"] {
+        for name in
+            ["APM_API_TOKEN", "APP_AI_TOKEN", "APP_API_TOKEN2", "Dapr__ApiToken", "DAPR_API_KEY"]
+        {
             assert_eq!(start(&[(name, "a")]).unwrap().len(), 1, "{name}");
         }
     }

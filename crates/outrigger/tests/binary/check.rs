@@ -230,6 +230,11 @@ fn strict_resources_refuses_what_is_otherwise_a_warning() {
         ("resources/a.yaml", "", "the file is empty"),
         ("resources/a.yaml", limit, "has no unit"),
         ("resources/more/a.yaml", policy, "subfolders are not read"),
+        (
+            "resources/a.yaml",
+            &policy.replace("metadata", "scopes: [store], metadata"),
+            "names the app store",
+        ),
         ("dapr.yaml", &run_file, "owner"),
     ] {
         let sandbox = Sandbox::new();

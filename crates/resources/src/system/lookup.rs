@@ -230,7 +230,17 @@ impl<'a> Lookup<'a> {
         // All components and secrets of an app are at hand. Apps may run elsewhere, in any namespace.
         let is_at_hand = matches!(noun, Noun::Component(_) | Noun::Secret);
         let is_complete = is_at_hand || self.system.extent > Extent::Partial;
-        let original = names.original_of(id).filter(|original| !is_listed(head, mention, original));
+        let in_other_form = || match noun {
+            Noun::Secret if mention.denies => names.nested_in(id),
+            Noun::App if mention.denies => {
+                Some(without_namespace(id)).filter(|id| names.contains(id))
+            }
+            _ => None,
+        };
+        let original = names
+            .original_of(id)
+            .or_else(in_other_form)
+            .filter(|original| !is_listed(head, mention, original));
         let severity =
             match original {
                 // It may well be the name of another app.

@@ -52,6 +52,12 @@ impl<'a> Names<'a> {
             .find(|name| *name != written && is_slip(written, name) && !are_siblings(written, name))
     }
 
+    /// The first secret that is nested in `outer`, as `db:password` is in `db`.
+    pub(super) fn nested_in(&self, outer: &str) -> Option<&'a str> {
+        let start = format!("{outer}:");
+        self.all.iter().copied().find(|name| name.starts_with(&start))
+    }
+
     /// The name that is most like `written`, as a suggestion.
     pub(super) fn nearest(&self, written: &str) -> Option<&'a str> {
         self.comparisons.set(self.comparisons.get() + self.all.len());

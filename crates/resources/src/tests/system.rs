@@ -57,7 +57,8 @@ fn with<T>(right: &str, wrong: &str, extent: Extent, ask: impl Fn(&System<'_>) -
     let group = AppGroup {
         apps: ["shop", "billing", "gateway"].map(app).into(),
         resources: &resources,
-        secrets: [("vault".to_owned(), vec!["signing".to_owned()])].into(),
+        secrets: [("vault".to_owned(), vec!["signing".to_owned(), "db:password".to_owned()])]
+            .into(),
         ..AppGroup::default()
     };
     ask(&System { groups: vec![group], other_apps: &[], extent, apis: vec![("lock", "v1alpha1")] })
@@ -73,6 +74,8 @@ fn each_wrong_name_is_found_with_the_right_one() {
     assert_eq!(findings("", "", Extent::Whole), []);
     for (right, wrong, severity, remedy) in [
         ("app: billing", "app: biling", Warning, "mean billing?"),
+        ("[signing]", "[db]", Error, "mean db:password?"),
+        ("appId: shop", "appId: shop.default", Error, "mean shop?"),
         ("store: orders-db", "store: orders_db", Warning, "mean orders-db?"),
         ("pubsub: events", "pubsub: event", Warning, "mean events?"),
         ("pubsubname: events", "pubsubname: vault", Warning, "Correct the name"),
