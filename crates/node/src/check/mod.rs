@@ -25,7 +25,7 @@ use outrigger_resources::{
 use outrigger_secrets::{Metadata, Secret};
 use outrigger_server::middleware::MiddlewareContext;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     fs::DirEntry,
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
@@ -169,7 +169,10 @@ impl<'a> Files<'a> {
         if !is_sidecar || strictness == Strictness::Strict {
             let read: BTreeSet<_> = subject.apps.iter().flat_map(|app| &app.resources).collect();
             for group in &mut groups {
-                let folders = group.apps[0].resources.iter().flat_map(|folder| subfolders(folder));
+                let folders = group.apps[0]
+                    .resources
+                    .iter()
+                    .flat_map(|folder| subfolders(folder, strictness));
                 group.unread = folders
                     .filter(|it| !read.contains(it))
                     .flat_map(|it| outrigger_resources::load(&[it]).0)
@@ -245,16 +248,30 @@ impl<'a> Files<'a> {
     }
 }
 
-/// The first of the visible folders in `folder`. The resources may be at the root of a project, with any number of them.
-fn subfolders(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+/// The first of the visible folders in `folder`, and with `Strict` of those further down. The resources may be at the root of a
+/// project, with any number of them.
+fn subfolders(folder: &Path, strictness: Strictness) -> Vec<PathBuf> {
     const SUBFOLDERS_MAX: usize = 64;
+    let mut found = Vec::new();
+    let mut waiting = VecDeque::from_iter(visible_folders_in(folder));
+    while found.len() < SUBFOLDERS_MAX
+        && let Some(next) = waiting.pop_front()
+    {
+        if strictness == Strictness::Strict {
+            waiting.extend(visible_folders_in(&next));
+        }
+        found.push(next);
+    }
+    found
+}
+
+fn visible_folders_in(folder: &Path) -> BTreeSet<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let is_visible_folder = |entry: &DirEntry| {
-        entry.file_type().is_ok_and(|it| it.is_dir())
-            && !entry.file_name().as_encoded_bytes().starts_with(b".")
+        // In a mounted ConfigMap, a subfolder is a link.
+        entry.path().is_dir() && !entry.file_name().as_encoded_bytes().starts_with(b".")
     };
-    let sorted: BTreeSet<_> = entries.filter(is_visible_folder).map(|entry| entry.path()).collect();
-    sorted.into_iter().take(SUBFOLDERS_MAX)
+    entries.filter(is_visible_folder).map(|entry| entry.path()).collect()
 }
 
 impl<'a> Group<'a> {

@@ -191,7 +191,8 @@ fn a_guard_holds_for_another_case_and_follows_the_files_of_its_contract() {
 fn a_protection_in_a_subfolder_is_found() {
     let sandbox = Sandbox::new();
     sandbox.file("resources/routes.yaml", ROUTES);
-    sandbox.file("resources/more/private.yaml", GUARDED);
+    sandbox.file("linked/private.yaml", GUARDED);
+    std::os::unix::fs::symlink("../linked", sandbox.path().join("resources/more")).unwrap();
     assert!(stdout(&sandbox.output(&["check"])).contains("private is not in force: subfolders"));
     assert!(sandbox.output(&["check", "resources", "resources/more"]).status.success());
 }
@@ -261,7 +262,7 @@ fn strict_resources_holds_for_the_tokens_subfolders_and_reloads_of_a_sidecar() {
     // The mistakes of a gateway, and the subfolders of other apps, are not a sidecar's.
     let policy = "{apiVersion: dapr.io/v1alpha1, kind: WorkflowAccessPolicy, metadata: {name: p}, scopes: [billing]}";
     sandbox.file("resources/route.yaml", GUARDED);
-    sandbox.file("resources/more/policy.yaml", policy);
+    sandbox.file("resources/more/deeper/policy.yaml", policy);
     let (_, log) = sandbox.start(&[&["sidecar", "--app-id=billing"], &flags[..]].concat()).end();
     assert!(log.contains("subfolders are not read"), "{log}");
     let (mut running, port) = sandbox.sidecar(&flags);

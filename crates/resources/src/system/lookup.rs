@@ -135,6 +135,8 @@ struct Lookup<'a> {
     components: BTreeMap<&'a str, Vec<&'a Component>>,
     /// The names of the components of each block, and under `None` of all.
     by_block: BTreeMap<Option<Block>, Names<'a>>,
+    /// The heads of the HTTP endpoints, by name.
+    endpoints: BTreeMap<&'a str, Vec<&'a Head>>,
     brokers: BTreeMap<&'a str, TopicScopes>,
     secrets: BTreeMap<&'a str, Names<'a>>,
 }
@@ -154,6 +156,12 @@ impl<'a> Lookup<'a> {
                 brokers.insert(name, topic_scopes(component));
             }
         }
+        let mut endpoints = BTreeMap::<_, Vec<_>>::new();
+        for resource in group.resources {
+            if let Body::HttpEndpoint(endpoint) = &resource.body {
+                endpoints.entry(endpoint.head.name.as_str()).or_default().push(&endpoint.head);
+            }
+        }
         by_block.insert(None, components.keys().copied().collect());
         let by_block = by_block
             .into_iter()
@@ -163,7 +171,16 @@ impl<'a> Lookup<'a> {
             .secrets
             .iter()
             .map(|(store, names)| (store.as_str(), names.iter().map(String::as_str).collect()));
-        Self { system, shared, group, components, by_block, brokers, secrets: secrets.collect() }
+        Self {
+            system,
+            shared,
+            group,
+            components,
+            by_block,
+            endpoints,
+            brokers,
+            secrets: secrets.collect(),
+        }
     }
 
     fn in_resource(&self, resource: &Resource, mention: &Mention) -> Option<Issue> {
@@ -175,6 +192,9 @@ impl<'a> Lookup<'a> {
             // A policy may name components that only some of its apps have.
             Noun::Component(Some(_)) => {
                 self.unknown(head, mention).or_else(|| self.out_of_scope(resource, mention))
+            }
+            Noun::Callee => {
+                self.unknown(head, mention).or_else(|| self.closed_endpoint(resource, mention))
             }
             _ => self.unknown(head, mention),
         }
@@ -285,6 +305,25 @@ impl<'a> Lookup<'a> {
             format!("the app {app} is not in the scopes of the {noun} {name}"),
             None,
         );
+        Some(issue.remedy(format!("Add {app} to the scopes of {name}.")))
+    }
+
+    /// The issue of an HTTP endpoint that a route or a saga calls, and whose scopes leave out the gateway or the saga's app.
+    fn closed_endpoint(&self, resource: &Resource, mention: &Mention) -> Option<Issue> {
+        let name = mention.name.as_str();
+        let endpoints = self.endpoints.get(name)?;
+        let scopes = &resource.head().scopes;
+        let callers: Vec<&str> = match resource.body {
+            Body::Gateway(_) if scopes.is_empty() => {
+                self.group.apps.iter().filter(|app| app.is_gateway).map(|app| app.id).collect()
+            }
+            Body::Gateway(_) | Body::Workflow(_) => scopes.iter().map(String::as_str).collect(),
+            _ => return None,
+        };
+        let lacks = |app: &&str| endpoints.iter().all(|head| !head.applies_to(app, None));
+        let app = callers.into_iter().find(lacks)?;
+        let message = format!("the app {app} is not in the scopes of the HTTP endpoint {name}");
+        let issue = finding(Severity::Warning, mention, message, None);
         Some(issue.remedy(format!("Add {app} to the scopes of {name}.")))
     }
 

@@ -23,6 +23,8 @@ const RESOURCES: &str = "\
 {apiVersion: outrigger.dev/v1, kind: Saga, metadata: {name: order}, scopes: [shop], spec: {steps: [
   {name: a, call: {app: billing, path: /a}, locks: {store: orders-db, keys: [k]}, compensate: {publish: {pubsub: events, topic: refunds}}}]}}
 ---
+{apiVersion: dapr.io/v1alpha1, kind: HTTPEndpoint, metadata: {name: bank}, scopes: [billing], spec: {baseUrl: 'https://bank.example'}}
+---
 {apiVersion: outrigger.dev/v1, kind: SLO, metadata: {name: slo}, spec: {calls: {app: shop}}}
 ---
 {apiVersion: outrigger.dev/v1, kind: RoutePolicy, metadata: {name: staff}, spec: {apiKey: {}}}
@@ -76,6 +78,8 @@ fn each_wrong_name_is_found_with_the_right_one() {
         ("app: billing", "app: biling", Warning, "mean billing?"),
         ("[signing]", "[db]", Error, "mean db:password?"),
         ("appId: shop", "appId: shop.default", Error, "mean shop?"),
+        ("app: billing", "app: bank", Warning, "Add shop to the scopes"),
+        ("[{name: shop}]", "[{name: bank}]", Warning, "Add gateway to the scopes"),
         ("store: orders-db", "store: orders_db", Warning, "mean orders-db?"),
         ("pubsub: events", "pubsub: event", Warning, "mean events?"),
         ("pubsubname: events", "pubsubname: vault", Warning, "Correct the name"),
