@@ -314,9 +314,13 @@ fn a_rolling_restart_fails_no_call_and_repeats_none() -> Result<()> {
         let mut roll = || {
             for _ in 0..3 {
                 let (mut old, app) = hosts.remove(0);
-                eventually("a call of the old host", || {
-                    app.seen().iter().any(|it| it.path.ends_with("/add")).then_some(())
-                });
+                // By chance, a host may have none of the clients' actors. A panic here would leave the clients running.
+                let limit = wait::WaitLimit::of(wait::SOON);
+                let is_idle = || app.seen().iter().all(|it| !it.path.ends_with("/add"));
+                for number in (0..).take_while(|_| is_idle()) {
+                    ensure!(!limit.is_over(), "the old host gets no call");
+                    add(&caller, &format!("other-{number}"), 0)?;
+                }
                 ensure!(old.stop()?.success());
                 hosts.push(start()?);
             }
