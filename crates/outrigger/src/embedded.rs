@@ -97,7 +97,9 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_runtime_reports_its_ports_and_frees_them_on_stop() {
         let folder = tempfile::tempdir().unwrap();
-        let flags = [format!("--data-dir={}", folder.path().display()), "--app-id=mine".to_owned()];
+        let data = format!("--data-dir={}", folder.path().display());
+        // The runtimes of other tests take the default port as soon as it is free.
+        let flags = [&*data, "--app-id=mine", "--dapr-http-port=0"];
         let runtime = Runtime::start(flags).await.unwrap();
         let port = runtime.http_port();
         let client = Client::new(port, None, Duration::from_secs(5), TokioWorld::new());
