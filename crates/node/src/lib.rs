@@ -53,7 +53,7 @@ use crate::{
         app::AppSettings,
         node::{DataLocation, NodeSettings},
     },
-    telemetry::Exporter,
+    telemetry::Exporters,
 };
 use futures_util::future::{join, join_all};
 use outrigger_calls::{Directory, Invoker, OutboundClient, OutboundSettings};
@@ -73,7 +73,7 @@ use outrigger_server::{
     metrics::{Metrics, NodesReport, StoreReport},
     middleware::MiddlewareContext,
     registry::forward::ForwardError,
-    trace::{NoTelemetry, TelemetrySink},
+    trace::TelemetrySink,
     watch_standby, watch_store,
 };
 use outrigger_state::{
@@ -103,7 +103,7 @@ pub struct Node {
     invoker: Arc<Invoker>,
     body_memory: Arc<BodyMemory>,
     metrics: OnceLock<Arc<Metrics>>,
-    exporter: OnceLock<Option<Arc<Exporter>>>,
+    exporters: Exporters,
     on_shutdown: OnShutdown,
     sidecars: Mutex<Vec<Arc<Sidecar>>>,
     notices: Mutex<Vec<Notice>>,
@@ -179,7 +179,7 @@ impl Node {
             invoker: Invoker::new(outbound, Arc::clone(&world)),
             body_memory: Arc::new(BodyMemory::new(settings.body_memory)),
             metrics: OnceLock::new(),
-            exporter: OnceLock::new(),
+            exporters: Exporters::default(),
             on_shutdown,
             sidecars: Mutex::default(),
             notices: Mutex::default(),
@@ -564,9 +564,7 @@ impl Node {
 
     /// Exports the queued spans.
     pub async fn flush_spans(&self, within: Duration) {
-        if let Some(Some(exporter)) = self.exporter.get() {
-            exporter.close(within, &*self.world).await;
-        }
+        self.exporters.close(within, &*self.world).await;
     }
 
     /// Lets outboxes, and the delayed events of external brokers, finish the publishes under way.
@@ -674,20 +672,13 @@ impl Node {
         }
     }
 
-    /// The sink for spans. The first app whose configuration names a collector sets it for the whole process.
+    /// The sink for the spans of an app with this configuration.
     fn telemetry(&self, tracing: &Tracing) -> Result<Arc<dyn TelemetrySink>, Failure> {
-        if let Some(exporter) = self.exporter.get() {
-            return Ok(sink(exporter.as_ref()));
-        }
         let targets = telemetry::targets(&self.environment, tracing).unwrap_or_else(|message| {
             self.notice([Notice::plain(message)]);
             Vec::new()
         });
-        if targets.is_empty() {
-            return Ok(sink(None));
-        }
-        let started = Exporter::start(targets, &self.world, self.invoker.outbound())?;
-        Ok(sink(self.exporter.get_or_init(|| Some(started)).as_ref()))
+        self.exporters.sink_for(targets, &self.world, self.invoker.outbound())
     }
 
     /// Applies the configured name resolution for apps of other hosts. If it is unchanged, cached results are kept.
@@ -719,13 +710,6 @@ impl Node {
             endpoints.retain(|(head, _)| head.applies_to(&app.id, Some(&app.namespace)));
         }
         self.directory.set_endpoints(endpoints.into_iter().map(|(_, it)| it).collect());
-    }
-}
-
-fn sink(exporter: Option<&Arc<Exporter>>) -> Arc<dyn TelemetrySink> {
-    match exporter {
-        Some(exporter) => Arc::clone(exporter) as _,
-        None => Arc::new(NoTelemetry),
     }
 }
 

@@ -13,15 +13,16 @@ mod zipkin;
 
 use crate::logging::NOTICE;
 use arc_swap::ArcSwapOption;
+use futures_util::future::join_all;
 use otlp::{OtlpGrpc, OtlpHttp};
 use outrigger_calls::OutboundClient;
 use outrigger_command::failure::Failure;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_server::trace::{FinishedSpan, SpanStatus, TelemetrySink};
+use outrigger_server::trace::{FinishedSpan, NoTelemetry, SpanStatus, TelemetrySink};
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -37,9 +38,45 @@ const QUEUE_SPANS_MAX: usize = 4096;
 const BATCH_SPANS_MAX: usize = 512;
 const BATCH_WAIT: Duration = Duration::from_secs(1);
 
+/// The exporters of a process. Apps that name the same targets share one.
+#[derive(Debug, Default)]
+pub(crate) struct Exporters(Mutex<Vec<Arc<Exporter>>>);
+
+impl Exporters {
+    /// The sink of an app that names `targets`. An app that names none follows the first app before it that does, so that its
+    /// spans are not missing from that app's traces.
+    ///
+    /// # Errors
+    /// When an address or a header of a target is invalid.
+    pub(crate) fn sink_for(
+        &self,
+        targets: Vec<Target>,
+        world: &Arc<dyn World>,
+        outbound: &Arc<OutboundClient>,
+    ) -> Result<Arc<dyn TelemetrySink>, Failure> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(running) = all.iter().find(|it| targets.is_empty() || it.targets == targets) {
+            return Ok(Arc::clone(running) as _);
+        }
+        if targets.is_empty() {
+            return Ok(Arc::new(NoTelemetry));
+        }
+        let started = Exporter::start(targets, world, outbound)?;
+        all.push(Arc::clone(&started));
+        Ok(started)
+    }
+
+    /// Stops accepting spans, and waits at most `timeout` until the queued ones are exported.
+    pub(crate) async fn close(&self, timeout: Duration, world: &dyn World) {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        join_all(all.iter().map(|one| one.close(timeout, world))).await;
+    }
+}
+
 /// The telemetry sink that exports spans.
 #[derive(Debug)]
-pub(crate) struct Exporter {
+struct Exporter {
+    targets: Vec<Target>,
     /// `None` once it is closed.
     queue: ArcSwapOption<mpsc::Sender<FinishedSpan>>,
     dropped: Arc<AtomicU64>,
@@ -48,16 +85,12 @@ pub(crate) struct Exporter {
 }
 
 impl Exporter {
-    /// Starts exporting to `targets`.
-    ///
-    /// # Errors
-    /// When an address or a header of a target is invalid.
-    pub(crate) fn start(
+    fn start(
         targets: Vec<Target>,
         world: &Arc<dyn World>,
         outbound: &Arc<OutboundClient>,
     ) -> Result<Arc<Self>, Failure> {
-        let senders = targets.into_iter().map(|target| Sender::new(target, world, outbound));
+        let senders = targets.iter().cloned().map(|target| Sender::new(target, world, outbound));
         let senders = senders.map(|sender| Ok((sender?, false))).collect::<Result<_, Failure>>()?;
         let (queue, spans) = mpsc::channel(QUEUE_SPANS_MAX);
         let (dropped, done) = (Arc::new(AtomicU64::new(0)), CancellationToken::new());
@@ -68,11 +101,10 @@ impl Exporter {
             drop(ended);
         };
         drop(world.spawn("trace export", Box::pin(run)));
-        Ok(Arc::new(Self { queue: ArcSwapOption::from_pointee(queue), dropped, done }))
+        Ok(Arc::new(Self { targets, queue: ArcSwapOption::from_pointee(queue), dropped, done }))
     }
 
-    /// Stops accepting spans, and waits at most `timeout` until the queued ones are exported.
-    pub(crate) async fn close(&self, timeout: Duration, world: &dyn World) {
+    async fn close(&self, timeout: Duration, world: &dyn World) {
         drop(self.queue.swap(None));
         let _ = within(world, Deadline::after(world, timeout), self.done.cancelled()).await;
     }

@@ -143,6 +143,34 @@ fn spans_over_http_and_to_zipkin() {
 }
 
 #[test]
+fn each_app_of_a_run_file_exports_to_its_own_collector() {
+    let sandbox = Sandbox::new();
+    let apps = ["shop", "billing"].map(|id| (id, free_port(), http_collector()));
+    let mut run_file = "version: 1\napps:\n".to_owned();
+    for (id, port, (collector, _)) in &apps {
+        let tracing = format!(
+            "{{samplingRate: '1', zipkin: {{endpointAddress: 'http://127.0.0.1:{collector}/'}}}}"
+        );
+        sandbox.file(
+            &format!("{id}.yaml"),
+            &format!("{{apiVersion: dapr.io/v1alpha1, kind: Configuration, metadata: {{name: c}}, spec: {{tracing: {tracing}}}}}"),
+        );
+        let app = format!(
+            "- {{appID: {id}, appDirPath: ., configFilePath: {id}.yaml, daprHTTPPort: {port}, command: [sleep, '600']}}\n"
+        );
+        run_file.push_str(&app);
+    }
+    sandbox.file("dapr.yaml", &run_file);
+    let mut running = sandbox.start(&["run", "--ephemeral", "-f", "."]);
+    running.until("eady");
+    for (id, port, (_, requests)) in apps {
+        assert_eq!(set(port, "k", "1"), 204);
+        let (_, spans) = requests.recv_timeout(TIMEOUT).unwrap();
+        assert!(String::from_utf8_lossy(&spans).contains(id));
+    }
+}
+
+#[test]
 fn metrics_are_served_and_can_be_switched_off() {
     let sandbox = Sandbox::new();
     let port = free_port();
