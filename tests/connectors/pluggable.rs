@@ -72,6 +72,31 @@ fn state() -> Result<()> {
 }
 
 #[test]
+fn apps_with_different_settings_get_different_instances() -> Result<()> {
+    let folder = Folder::new("plugged")?;
+    let program = Program::start(&folder.join("mine.sock"))?;
+    let mut apps = Vec::new();
+    for (id, place) in [("a", "here"), ("b", "there"), ("c", "here")] {
+        folder.write(
+            &format!("{id}/c.yaml"),
+            &component("state.mine", "store", "").replace("here", place),
+        )?;
+        apps.push(json!({"appID": id, "appDirPath": ".", "resourcesPath": id, "command": ["sleep", "600"]}));
+    }
+    folder.write("dapr.yaml", &json!({"version": 1, "apps": apps}).to_string())?;
+    let _node = Start::run_file(&folder.join("dapr.yaml"))
+        .environment("DAPR_COMPONENTS_SOCKETS_FOLDER", folder.path())
+        .switch("--enable-console=false")
+        .switch("--enable-metrics=false")
+        .launch()?;
+    eventually("the second instance", || {
+        (program.count("StateStore store~2 place=there") == 1).then_some(())
+    });
+    ensure!(program.count("StateStore store place=here") == 1, "{:?}", program.calls());
+    Ok(())
+}
+
+#[test]
 fn a_store_gets_the_metadata_of_requests() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;

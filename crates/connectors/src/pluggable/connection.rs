@@ -132,6 +132,8 @@ impl fmt::Display for CallFailure {
 pub struct Link {
     offer: Offer,
     component: String,
+    /// The name under which the program keeps these settings.
+    instance: String,
     settings: BTreeMap<String, String>,
     /// Timeout for connecting and initialising.
     init_timeout: Duration,
@@ -164,6 +166,7 @@ impl Link {
         Self {
             offer,
             component: component.to_owned(),
+            instance: component.to_owned(),
             settings,
             init_timeout,
             world: Arc::clone(world),
@@ -176,6 +179,19 @@ impl Link {
     pub(super) fn has_same_config(&self, other: &Self) -> bool {
         (&self.offer, &self.component, &self.settings)
             == (&other.offer, &other.component, &other.settings)
+    }
+
+    /// Gives it an instance that none of `others` has. A program has one set of settings for each instance, so this link would
+    /// replace theirs.
+    pub(super) fn avoid(&mut self, others: &[Arc<Self>]) {
+        for number in 2_u32.. {
+            let is_same =
+                |other: &Arc<Self>| other.offer == self.offer && other.instance == self.instance;
+            if !others.iter().any(is_same) {
+                return;
+            }
+            self.instance = format!("{}~{number}", self.component);
+        }
     }
 
     /// The component's name.
@@ -236,7 +252,7 @@ impl Link {
     }
 
     async fn connect(&self) -> Result<Channel, String> {
-        let channel = Channel::open(&self.offer.socket, &self.component, &self.world).await?;
+        let channel = Channel::open(&self.offer.socket, &self.instance, &self.world).await?;
         // `Init` and `Features` have the same messages in all services.
         let mut features = Vec::new();
         for service in self.offer.services.iter().filter(|one| **one != TRANSACTIONS) {

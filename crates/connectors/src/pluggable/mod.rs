@@ -58,8 +58,8 @@ const PACKAGE: &str = "dapr.proto.components.v1.";
 pub struct Sockets {
     folder: PathBuf,
     world: Arc<dyn World>,
-    /// Connections in use, so that a reload keeps unchanged components.
-    links: Mutex<Vec<Weak<Link>>>,
+    /// Connections in use, so that a reload keeps unchanged components. Each is listed once for every app that has it.
+    links: Mutex<Vec<(String, Weak<Link>)>>,
 }
 
 /// A discovered pluggable component.
@@ -168,20 +168,42 @@ impl Sockets {
         settings: BTreeMap<String, String>,
         init_timeout: Duration,
     ) -> Result<Arc<Link>, String> {
-        let link = Link::new(offer, component, settings, init_timeout, &self.world);
-        let link = {
-            let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-            links.retain(|link| link.strong_count() > 0);
-            let same =
-                links.iter().filter_map(Weak::upgrade).find(|one| one.has_same_config(&link));
-            same.unwrap_or_else(|| {
-                let link = Arc::new(link);
-                links.push(Arc::downgrade(&link));
-                link
-            })
-        };
+        self.open_for("", offer, component, settings, init_timeout).await
+    }
+
+    /// As [`Sockets::open`], for one of several apps. Apps that give a component different settings get different instances.
+    ///
+    /// # Errors
+    /// As [`Sockets::open`].
+    pub async fn open_for(
+        &self,
+        app: &str,
+        offer: Offer,
+        component: &str,
+        settings: BTreeMap<String, String>,
+        init_timeout: Duration,
+    ) -> Result<Arc<Link>, String> {
+        let link =
+            self.register(app, Link::new(offer, component, settings, init_timeout, &self.world));
         link.ready().await?;
         Ok(link)
+    }
+
+    /// Returns a link in use that is like `new`, or else `new`.
+    fn register(&self, app: &str, mut new: Link) -> Arc<Link> {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|(_, link)| link.strong_count() > 0);
+        let mut in_use = links.iter().filter_map(|(_, link)| link.upgrade());
+        let link = in_use.find(|one| one.has_same_config(&new)).unwrap_or_else(|| {
+            let of_others = links.iter().filter(|(user, _)| user != app);
+            new.avoid(&of_others.filter_map(|(_, link)| link.upgrade()).collect::<Vec<_>>());
+            Arc::new(new)
+        });
+        let weak = Arc::downgrade(&link);
+        if !links.iter().any(|(user, known)| user == app && known.ptr_eq(&weak)) {
+            links.push((app.to_owned(), weak));
+        }
+        link
     }
 }
 

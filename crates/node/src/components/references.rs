@@ -211,6 +211,7 @@ impl Builder<'_> {
             }
         }
         let (name, in_time) = (&component.head.name, component.init_timeout);
-        self.node.sockets.open(offer.clone(), name, settings, in_time).await.map(Some)
+        let app = outrigger_server::storage_name(&self.app.namespace, &self.app.id);
+        self.node.sockets.open_for(&app, offer.clone(), name, settings, in_time).await.map(Some)
     }
 }
