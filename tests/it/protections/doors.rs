@@ -19,7 +19,7 @@ const APPS: &str = "{version: 1, common: {resourcesPath: files}, apps: [
     {appID: shop, appDirPath: ., command: [sleep, '600'], daprHTTPPort: SHOP_HTTP, daprGRPCPort: SHOP_GRPC, appPort: APP_PORT,
      configFilePath: shop.yaml},
     {appID: guest, appDirPath: ., command: [sleep, '600'], daprHTTPPort: GUEST_HTTP, daprGRPCPort: GUEST_GRPC}]}";
-const CALL: &str = "/v1.0/invoke/shop/method/admin/users";
+pub(super) const CALL: &str = "/v1.0/invoke/shop/method/admin/users";
 const CARD: &str = "4111-1111-1111-1111";
 const ONLY_GET: &str = "{name: rule, value: request.method == 'GET'}";
 const ISSUER: &str = "http://127.0.0.1:APP_PORT";
@@ -63,7 +63,7 @@ pub(super) fn open_system() -> [(&'static str, String); 3] {
 }
 
 pub(super) fn all() -> Vec<Door> {
-    [of_configuration(), of_components(), of_middleware(), of_policies(), of_gateway()]
+    [of_configuration(), of_components(), of_middleware(), of_policies(), of_scopes(), of_gateway()]
         .into_iter()
         .flatten()
         .collect()
@@ -193,7 +193,10 @@ fn of_middleware() -> Vec<Door> {
 fn of_policies() -> Vec<Door> {
     let limit = "policies: {rateLimits: {one: {calls: 1, period: 1h}}}, targets: {apps: {shop: {inbound: {rateLimit: one}}}}";
     let rules = "rules: [{callers: [{appID: billing}], workflows: [{name: refund, operations: [schedule]}]}]";
+    let bulkhead = "policies: {bulkheads: {one: {maxConcurrent: 1, maxQueue: 0}}}, targets: {apps: {shop: {inbound: {bulkhead: one}}}}";
     vec![
+        Door::new(RESOURCE, document("Resiliency", "limits", bulkhead), guest_calls_twice_at_once)
+            .opens_with("maxConcurrent: 1", "maxConcurrent: 9"),
         Door::new(RESOURCE, document("Resiliency", "limits", limit), guest_calls_often)
             .opens_with("calls: 1", "calls: 100"),
         Door::new(
@@ -202,6 +205,21 @@ fn of_policies() -> Vec<Door> {
             guest_starts_workflow,
         )
         .opens_with("billing", "guest"),
+    ]
+}
+
+fn of_scopes() -> Vec<Door> {
+    let door = |kind, spec, request: Request| {
+        Door::new(RESOURCE, scoped(&document(kind, "refunds", spec), "guest"), request)
+            .opens_with("guest", "shop")
+    };
+    vec![
+        door("Subscription", "pubsubname: pubsub, topic: refunds, route: /on", |_, shop| {
+            Ok(shop.get("/v1.0/metadata")?.text().contains("refunds"))
+        }),
+        door("Saga", "steps: [{name: approve, wait: {signal: approval}}]", |site, _| {
+            post(site, site.shop.http, "/v1.0-alpha1/sagas/refunds/start")
+        }),
     ]
 }
 
@@ -249,7 +267,7 @@ fn of_gateway() -> Vec<Door> {
 fn document(kind: &str, name: &str, spec: &str) -> String {
     let api_version = match kind {
         "Gateway" | "HTTPRoute" => "gateway.networking.k8s.io/v1",
-        "RoutePolicy" => "outrigger.dev/v1",
+        "RoutePolicy" | "Saga" => "outrigger.dev/v1",
         _ => "dapr.io/v1alpha1",
     };
     format!(
@@ -285,6 +303,11 @@ fn guest_calls(site: &Site, _: &Node) -> Result<bool> {
 fn guest_calls_often(site: &Site, shop: &Node) -> Result<bool> {
     const CALLS: usize = 30;
     (0..CALLS).try_fold(true, |all, _| Ok(all && guest_calls(site, shop)?))
+}
+
+/// The app makes the second call while it handles the first.
+fn guest_calls_twice_at_once(site: &Site, _: &Node) -> Result<bool> {
+    post(site, site.guest.http, "/v1.0/invoke/shop/method/again")
 }
 
 /// How often the app runs for two calls with one idempotency key, from these branches.

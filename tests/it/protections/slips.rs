@@ -44,18 +44,23 @@ impl Site {
             EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new())?;
         let key = EncodingKey::from_ec_der(pair.as_ref());
         let key_set = json!({"keys": [Jwk::from_encoding_key(&key, Algorithm::ES256)?]});
+        let free = || Ports { http: ports::free(), grpc: ports::free(), metrics: 0 };
+        let guest = free();
         let app = App::start(move |incoming| match incoming.path.as_str() {
             "/keys" => Reply::json(&key_set),
+            "/again" => match http::send(guest.http, "POST", doors::CALL, &[], b"") {
+                Ok(inner) if inner.status == 200 => Reply::status(200),
+                _ => Reply::status(409),
+            },
             path if path.starts_with("/dapr/") => Reply::status(404),
             _ => Reply::status(200),
         })?;
         let claims = json!({"iss": format!("http://127.0.0.1:{}", app.port), "aud": "shop"});
         let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &key)?;
-        let free = || Ports { http: ports::free(), grpc: ports::free(), metrics: 0 };
         Ok(Self {
             app,
             shop: free(),
-            guest: free(),
+            guest,
             gateway: ports::free(),
             endless_token: format!("Bearer {token}"),
         })
