@@ -2,7 +2,7 @@
 //! Publishing is in `publish.rs`, and finding a group's dispatcher in `subscribe.rs`.
 
 use crate::{
-    claim_check::{ClaimCheck, collector},
+    claim_check::{ClaimCheck, ClaimChecks, collector},
     consumers::Consumer,
     dispatch::deliveries::{Command, CommandSender},
     error::{StoreError, SubscribeError},
@@ -109,7 +109,7 @@ pub(crate) struct Shared {
     pub(crate) known_topics: KnownTopics,
     pub(crate) delayed: Delayed,
     pub(crate) retentions: Retentions,
-    claim_check: Mutex<Option<ClaimCheck>>,
+    claim_checks: Mutex<ClaimChecks>,
     /// Changed under the lock of `groups`.
     closed: AtomicBool,
 }
@@ -162,7 +162,7 @@ impl Broker {
             directory: Default::default(),
             known_topics: KnownTopics::default(),
             retentions: Retentions::default(),
-            claim_check: Mutex::default(),
+            claim_checks: Mutex::default(),
             closed: AtomicBool::new(false),
         });
         let world = shared.space.world();
@@ -200,9 +200,12 @@ impl Broker {
 
     /// Sets the blob store for large payloads. With `None` no more are uploaded, and earlier ones stay readable.
     pub fn set_claim_check(&self, settings: Option<ClaimCheck>) {
-        let mut current = self.shared.claim_check();
-        let read_only = current.take().map(|old| ClaimCheck { threshold_bytes: usize::MAX, ..old });
-        *current = settings.or(read_only);
+        self.set_claim_check_for("", settings);
+    }
+
+    /// The same for one of several apps of this process. Large payloads are uploaded as long as any of them has a blob store.
+    pub fn set_claim_check_for(&self, app: &str, settings: Option<ClaimCheck>) {
+        self.shared.claim_checks().set(app, settings);
     }
 
     /// The broker's name.
@@ -312,8 +315,8 @@ impl Broker {
 }
 
 impl Shared {
-    pub(crate) fn claim_check(&self) -> MutexGuard<'_, Option<ClaimCheck>> {
-        self.claim_check.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn claim_checks(&self) -> MutexGuard<'_, ClaimChecks> {
+        self.claim_checks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The name of this process, where processes have names.

@@ -125,7 +125,7 @@ impl Broker {
         let delayed = &self.shared.delayed;
         let is_behind = delayed.may_overtake(&messages, now.wall())
             && !Box::pin(delayed.catch_up(topic, &messages, now.wall())).await;
-        let threshold = self.shared.claim_check().as_ref().map(|settings| settings.threshold_bytes);
+        let threshold = self.shared.claim_checks().threshold_bytes();
         let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
         let name = &self.shared.name;
         let prepared = Prepared::new(name, topic, keys, messages, (now, is_behind), offload)?;

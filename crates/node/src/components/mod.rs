@@ -541,11 +541,7 @@ impl Builder<'_> {
                 }
                 (broker.or_same(self.node.broker(Some(&self.app.id), name)), in_flight)
             }
-            _ => {
-                let broker = self.node.engines.broker(backend, name)?;
-                self.configure_broker(&broker, component, settings, group)?;
-                (broker.into(), in_flight)
-            }
+            _ => (self.embedded_broker(backend, component, settings, group)?.into(), in_flight),
         };
         let pubsub = PubsubComponent {
             app,

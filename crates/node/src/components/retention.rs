@@ -1,9 +1,9 @@
 //! The settings of an embedded broker that say what its topics keep, and where.
 
-use super::Builder;
+use super::{Builder, backend::Backend};
 use outrigger_command::failure::Failure;
 use outrigger_connectors::claim_check;
-use outrigger_events::{Broker, ClaimCheck, KeepHandled, api::PubsubComponent};
+use outrigger_events::{Broker, ClaimCheck, KeepHandled};
 use outrigger_resources::{Component, Issue, Settings, spellings};
 use outrigger_server::storage_name;
 use std::{path::Path, sync::Arc, time::Duration};
@@ -23,39 +23,38 @@ impl BrokerChange {
     pub(crate) fn apply(self) {
         self.broker.keep_handled_for(&self.app, self.handled);
         self.broker.keep_dead_letters_for(&self.app, &self.group, self.dead_letters);
-        self.broker.set_claim_check(self.claim_check);
+        self.broker.set_claim_check_for(&self.app, self.claim_check);
     }
 }
 
 impl Builder<'_> {
-    /// Gives an embedded broker the settings of `component`: at once if it is new, or else when the reload is applied.
-    pub(super) fn configure_broker(
+    /// Opens an embedded broker, and gives it the settings of `component`: at once, or if it is in use, when the reload is applied.
+    pub(super) fn embedded_broker(
         &mut self,
-        broker: &Arc<Broker>,
+        backend: Backend,
         component: &Component,
         settings: &Settings<'_>,
         group: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<Arc<Broker>, Failure> {
+        let was_open = self.node.engines.has_broker(backend, &component.head.name);
+        let broker = self.node.engines.broker(backend, &component.head.name)?;
         let base = component.origin.file.parent().unwrap_or(Path::new(""));
         let context = self.connector_context(component);
         let change = BrokerChange {
-            broker: Arc::clone(broker),
+            broker: Arc::clone(&broker),
             app: storage_name(&self.app.namespace, &self.app.id),
             group: group.to_owned(),
             handled: handled_retention(settings)?,
             dead_letters: dead_letter_retention(settings)?,
             claim_check: claim_check::open(settings, base, &context)?,
         };
-        if self
-            .previous
-            .is_some_and(|all| all.of::<PubsubComponent>().contains_key(&component.head.name))
-        {
+        if self.previous.is_some() && was_open {
             self.broker_changes.push(change);
         } else {
             // A broker that has just been opened soon deletes what nobody has asked it to keep.
             change.apply();
         }
-        Ok(())
+        Ok(broker)
     }
 }
 

@@ -309,6 +309,12 @@ impl Engines {
         Ok(broker)
     }
 
+    /// Whether that broker is open.
+    pub(crate) fn has_broker(&self, backend: Backend, name: &str) -> bool {
+        let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        opened.brokers.contains_key(&(backend, name.to_owned()))
+    }
+
     /// Flushes pending writes and releases the folder.
     pub(crate) async fn close(&self, grace: Duration) {
         // They stay known while they close: a process that found none would take over groups with events in flight.

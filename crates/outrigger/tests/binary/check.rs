@@ -198,6 +198,29 @@ fn a_protection_in_a_subfolder_is_found() {
 }
 
 #[test]
+fn two_claim_check_stores_of_one_broker_are_found() {
+    let sandbox = Sandbox::new();
+    let write = |app: &str, store: &str| {
+        let spec = format!(
+            "{{type: pubsub.outrigger, version: v1, metadata: [{{name: claimCheckStore, value: {store}}}]}}"
+        );
+        let broker = format!(
+            "{{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {{name: bus}}, spec: {spec}}}"
+        );
+        sandbox.file(&format!("{app}/bus.yaml"), &broker);
+    };
+    let app = |id| {
+        format!("{{appID: {id}, appDirPath: ., resourcesPath: {id}, command: [sleep, '600']}}")
+    };
+    sandbox.file("dapr.yaml", &format!("version: 1\napps: [{}, {}]", app("shop"), app("billing")));
+    write("shop", "../blobs");
+    write("billing", "../blobs");
+    assert!(sandbox.output(&["check"]).status.success());
+    write("billing", "../secret");
+    assert!(stdout(&sandbox.output(&["check"])).contains("bus has another claimCheckStore"));
+}
+
+#[test]
 fn each_app_is_reloaded_or_refused_for_its_own_files() {
     let sandbox = Sandbox::new();
     let app = |id| {

@@ -2,11 +2,14 @@
 
 use super::{AppGroup, ComponentSource, Extent, System};
 use crate::{
-    Body, Issue, Origin, Resource, Severity, codes,
+    Body, Issue, Origin, Resource, Severity, ValueSource, codes,
     gateway::Spec,
     protection::{Empty, declared},
 };
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
     let used = Used::by(system);
@@ -15,7 +18,7 @@ pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
     // A sidecar without any configuration, beside one that restricts, has most likely lost its --config.
     let is_unconfigured =
         used.configuration_files.is_empty() && system.apps().any(|app| !app.is_gateway);
-    let mut issues = Vec::new();
+    let mut issues = other_claim_checks(system);
     for group in &system.groups {
         issues.extend(in_subfolders(group));
         issues.extend(unreached_limits(group));
@@ -65,6 +68,37 @@ pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
                     message,
                 )
                 .remedy(remedy),
+            );
+        }
+    }
+    issues
+}
+
+/// The brokers that name another claim check store than an earlier one of their name. They have the same topics, so the payloads
+/// of one app would be in the store of the other, or missing for it.
+fn other_claim_checks(system: &System<'_>) -> Vec<Issue> {
+    let mut first_stores = BTreeMap::new();
+    let mut issues = Vec::new();
+    for resource in system.resources() {
+        let Body::Component(broker) = &resource.body else { continue };
+        let Some(ValueSource::Literal(store)) = broker.entry("claimCheckStore").map(|it| &it.value)
+        else {
+            continue;
+        };
+        let name = &broker.head.name;
+        let (first, origin) = first_stores.entry(name).or_insert((store, &resource.origin));
+        if *first != store {
+            let message = format!(
+                "{name} has another claimCheckStore than at {origin}, and a broker uses only one"
+            );
+            let issue = Issue::new(
+                Severity::Warning,
+                codes::NOT_IN_FORCE,
+                resource.origin.clone(),
+                message,
+            );
+            issues.push(
+                issue.remedy("Name the same store in both, or give the brokers different names."),
             );
         }
     }

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::{Record, Write};
-use std::{fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Most concurrent requests to the blob store for one publish, delivery or collection.
@@ -53,6 +53,30 @@ pub struct ClaimCheck {
     pub threshold_bytes: usize,
 }
 
+/// What the apps of this process have set for one broker.
+#[derive(Default)]
+pub(crate) struct ClaimChecks {
+    /// The store that was named last. It stays when no app names it any more, so that its payloads can still be read.
+    store: Option<Arc<dyn BlobStore>>,
+    /// By app.
+    thresholds: BTreeMap<String, usize>,
+}
+
+impl ClaimChecks {
+    pub(crate) fn set(&mut self, app: &str, settings: Option<ClaimCheck>) {
+        self.thresholds.remove(app);
+        if let Some(ClaimCheck { store, threshold_bytes }) = settings {
+            self.store = Some(store);
+            self.thresholds.insert(app.to_owned(), threshold_bytes);
+        }
+    }
+
+    /// Payloads of more bytes are uploaded; `None` if none are.
+    pub(crate) fn threshold_bytes(&self) -> Option<usize> {
+        self.thresholds.values().min().copied()
+    }
+}
+
 /// Why a payload could not be read from the blob store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlobError {
@@ -80,7 +104,7 @@ impl Blob {
 }
 
 fn store(shared: &Shared) -> Result<Arc<dyn BlobStore>, BlobError> {
-    let store = shared.claim_check().as_ref().map(|settings| Arc::clone(&settings.store));
+    let store = shared.claim_checks().store.clone();
     store.ok_or_else(|| BlobError::Unavailable("this runtime has none configured".to_owned()))
 }
 
