@@ -115,7 +115,14 @@ fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunc
         return Ok(None);
     };
     let (resources, configuration) = (beside.resources.clone(), beside.configuration.clone());
-    let settings = AppSettings { resources, configuration, ..AppSettings::of_gateway(layers)? };
+    let mut settings = AppSettings { resources, configuration, ..AppSettings::of_gateway(layers)? };
+    // The gateway has a sidecar's API too, which reaches the same components and apps. So it asks
+    // for a token whenever an app's API does.
+    for app in std::iter::once(beside).chain(apps.iter().map(|it| &it.settings)) {
+        let api = &mut settings.api;
+        api.api_token = api.api_token.take().or_else(|| app.api.api_token.clone());
+        api.admin_token = api.admin_token.take().or_else(|| app.api.admin_token.clone());
+    }
     let port = settings.gateway.as_ref().map(|it| it.listen.port());
     if let Some(app) =
         apps.iter().find(|it| it.settings.channel.as_ref().is_some_and(|it| it.port == port))

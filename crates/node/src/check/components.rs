@@ -164,7 +164,7 @@ fn pipeline_findings<'a>(
 ) -> Vec<Issue> {
     let configuration = files.configuration_of(app);
     let mut issues = Vec::new();
-    for (place, handlers) in pipelines::of(configuration) {
+    for (place, handlers) in pipelines::of(configuration, app) {
         // Which components an app gets depends on its id.
         if handlers.is_empty() || app.id.is_empty() {
             continue;

@@ -85,12 +85,8 @@ pub fn check_with(
     findings.extend(files.groups.iter().flat_map(|group| route_findings(group, context)));
     system::sort(&mut findings);
     strictness.apply(&mut findings);
-    let mut in_force: Vec<_> = subject
-        .apps
-        .iter()
-        .filter(|app| !app.id.is_empty() && app.gateway.is_none())
-        .map(tokens)
-        .collect();
+    let mut in_force: Vec<_> =
+        subject.apps.iter().filter(|app| !app.id.is_empty()).map(tokens).collect();
     in_force.splice(..0, files.system().in_force());
     Checked { documents: documents.len(), findings, in_force }
 }

@@ -11,10 +11,15 @@ use std::sync::Arc;
 const BEFORE_APP: &str = "appHttpPipeline";
 
 /// The pipelines before the API and before the app, each with its key.
-pub(crate) fn of(configuration: &Configuration) -> [(&'static str, &[Handler]); 2] {
+pub(crate) fn of<'c>(
+    configuration: &'c Configuration,
+    app: &AppSettings,
+) -> [(&'static str, &'c [Handler]); 2] {
+    // A gateway has no app, and may share its configuration with one.
+    let before_app = configuration.app_http_pipeline.as_deref().filter(|_| app.gateway.is_none());
     [
         ("httpPipeline", configuration.http_pipeline.as_deref().unwrap_or_default()),
-        (BEFORE_APP, configuration.app_http_pipeline.as_deref().unwrap_or_default()),
+        (BEFORE_APP, before_app.unwrap_or_default()),
     ]
 }
 
@@ -57,7 +62,7 @@ pub(crate) fn component_of<'c>(
 impl Builder<'_> {
     /// Builds both pipelines. A missing component is an error, since skipping it could let forbidden requests pass.
     pub(super) fn add_pipelines(&mut self, components: &[&Component]) -> Result<(), Failure> {
-        let [(api_place, before_api), (app_place, before_app)] = of(self.configuration);
+        let [(api_place, before_api), (app_place, before_app)] = of(self.configuration, self.app);
         self.built.http_pipeline = self.pipeline(api_place, before_api, components)?;
         self.built.app_pipeline = self.pipeline(app_place, before_app, components)?;
         let served = components.iter().filter(|one| TYPES.contains(&one.type_name.as_str()));
@@ -65,7 +70,7 @@ impl Builder<'_> {
             let (name, kind) = (&component.head.name, &component.type_name);
             if before_api.iter().chain(before_app).any(|handler| handler.name == *name) {
                 self.register(component, &[], None);
-            } else {
+            } else if self.app.gateway.is_none() {
                 self.notices.push(format!("{name} ({kind}) has no effect: no pipeline names it"));
             }
         }

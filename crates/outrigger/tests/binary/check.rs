@@ -323,3 +323,26 @@ fn a_refused_reload_leaves_the_broker_as_it_was() {
     assert_eq!(http(port, "POST", "/v1.0/publish/pubsub.outrigger/orders", &large).status, 204);
     assert_eq!((files_in("old"), files_in("new")), (1, 0));
 }
+
+#[test]
+fn the_gateway_of_a_run_file_takes_the_tokens_of_its_apps_and_not_their_middleware() {
+    let sandbox = Sandbox::new();
+    sandbox.file(
+        "dapr.yaml",
+        "version: 1\napps: [{appID: shop, appDirPath: ., command: [sleep, '600'], configFilePath: config.yaml, env: {DAPR_API_TOKEN: secret}}]\n",
+    );
+    sandbox.file(
+        "config.yaml",
+        "{apiVersion: dapr.io/v1alpha1, kind: Configuration, metadata: {name: shop}, spec: {appHttpPipeline: {handlers: [{name: limit, type: middleware.http.ratelimit}]}}}",
+    );
+    sandbox.file(
+        "resources/limit.yaml",
+        "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: limit}, scopes: [shop], spec: {type: middleware.http.ratelimit, version: v1}}",
+    );
+    sandbox.file("resources/routes.yaml", ROUTES);
+    sandbox.file("resources/private.yaml", GUARDED);
+    let checked = sandbox.command(&["check", "-f", "dapr.yaml"]).output().unwrap();
+    assert!(checked.status.success(), "{checked:?}");
+    let has_token = |line: &str| line.contains("gateway") && line.contains("API token: set");
+    assert!(stdout(&checked).lines().any(has_token), "{checked:?}");
+}
