@@ -123,3 +123,30 @@ fn a_roll_out_whose_calls_fail_stops_itself() -> Result<()> {
     ensure!(treated["succeeded"] == 0 && treated["failed"].as_u64() >= Some(30), "{flag}");
     Ok(())
 }
+
+#[test]
+fn a_subscription_is_told_nothing_while_its_store_is_out_of_scope() -> Result<()> {
+    let scoped = |apps: &str| {
+        format!(
+            "{{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {{name: configstore}}, scopes: [{apps}], spec: {{type: configuration.outrigger, version: v1}}}}"
+        )
+    };
+    let app = App::start(|_| Reply::status(200))?;
+    let start = |id| Start::sidecar(id).resource("store.yaml", &scoped("writer, reader"));
+    let writer = start("writer").ready()?;
+    let reader = start("reader").app_port(app.port).data(&writer.data).ready()?;
+    ensure!(reader.get("/v1.0/configuration/configstore/subscribe")?.status == 200);
+    reader.home.write("resources/store.yaml", &scoped("writer"))?;
+    eventually("the reload", || reader.get(STORE).ok().filter(|it| it.status >= 400));
+    for value in ["secret", "open"] {
+        apply(&writer, &json!([{ "key": "a", "value": value }]))?;
+    }
+    let path = "/configuration/configstore/a";
+    ensure!(
+        outrigger_tests::wait::poll(Duration::from_millis(300), || app.bodies(path).pop())
+            .is_none()
+    );
+    reader.home.write("resources/store.yaml", &scoped("writer, reader"))?;
+    ensure!(app.wait_for(path, 1)[0]["items"]["a"]["value"] == "open");
+    Ok(())
+}

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 /// The current stores, by the names of their components.
 pub(crate) type Stores = BTreeMap<String, AnyStore>;
 
-/// A subscription to a component. If the component is removed, it stays with its last store.
+/// A subscription to a component. While the app does not have the component, as after a change of its scopes, it is told of nothing.
 pub(super) struct ComponentFollower {
     pub(super) name: Arc<str>,
     /// The store that `follower` follows.
@@ -21,6 +21,7 @@ impl ComponentFollower {
     pub(super) async fn changed(&mut self) -> BTreeMap<String, Version> {
         loop {
             let current = self.stores.borrow_and_update().get(&*self.name).cloned();
+            let is_allowed = current.is_some();
             if let Some(store) = current.filter(|store| !store.is_same(&self.store)) {
                 self.follower.move_to(&store);
                 self.store = store;
@@ -28,7 +29,8 @@ impl ComponentFollower {
             tokio::select! {
                 biased;
                 Ok(()) = self.stores.changed() => {}
-                changed = self.follower.changed() => return changed,
+                changed = self.follower.changed(), if is_allowed => return changed,
+                else => std::future::pending().await,
             }
         }
     }
