@@ -118,7 +118,8 @@ fn a_pulled_event_can_be_settled_during_shutdown() {
     }
     let receipt = post(port, "receive", "{}")["events"][0]["receipt"].clone();
     running.signal(Signal::SIGTERM);
-    while http(port, "GET", "/v1.0/healthz", "").status == 204 {}
+    // This returns when pulling has stopped, which is a moment after the health check begins to fail.
+    http(port, "POST", "/v1.0-alpha1/topics/pubsub/empty/receive", r#"{"waitInSeconds": 60}"#);
     assert_eq!(post(port, "receive", "{}")["events"].to_string(), "[]");
     let settled =
         post(port, "settle", &format!(r#"{{"receipts": [{receipt}], "status": "SUCCESS"}}"#));
