@@ -90,7 +90,7 @@ impl JsonService {
         let due = Deadline::after(&*self.world, REQUEST_TIMEOUT);
         let timeouts = Timeouts::until(due).end_by(due);
         let response = self.client.send(&self.base, self.tls.as_ref(), request, timeouts).await;
-        let response = response.map_err(|error| with_remedy(&error.to_string()))?;
+        let response = response.map_err(|error| with_remedy(&error))?;
         let status = response.status();
         let content = body::collect(response.into_body(), RESPONSE_BYTES_MAX).await;
         Ok((status, content.map_err(|error| format!("{}: {error}", self.url()))?))
@@ -98,10 +98,10 @@ impl JsonService {
 }
 
 /// A connection error with its remedy, where one is known.
-fn with_remedy(error: &str) -> String {
-    let remedy = if error.contains("not valid for name") {
+fn with_remedy(error: &CallError) -> String {
+    let remedy = if error.to_string().contains("not valid for name") {
         "; use an address with a name that the certificate has"
-    } else if error.starts_with("cannot connect") {
+    } else if matches!(error, CallError::Connect { .. }) {
         "; check the address, and that the server runs"
     } else {
         ""

@@ -16,6 +16,7 @@ mod deadline;
 mod deprecated;
 pub mod disk;
 pub mod logical;
+pub mod markers;
 mod multiplexing;
 mod problem;
 mod time;

@@ -43,6 +43,9 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How long to wait for an app's subscriptions before it counts as ready without them.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it then waits for a block that is starting, and how often that is asked. A rebalance in Kafka can take a minute.
+const STARTING_MAX: Duration = Duration::from_secs(90);
+const STARTING_POLL: Duration = Duration::from_millis(50);
 
 /// The sidecar of one app.
 pub struct Sidecar {
@@ -258,6 +261,12 @@ impl Sidecar {
             let deadline = Deadline::after(&*sidecar.world, SUBSCRIBE_TIMEOUT);
             drop(within(&*sidecar.world, deadline, settled).await);
             sidecar.start_blocks(&verdicts);
+            let deadline = Deadline::after(&*sidecar.world, STARTING_MAX);
+            while BLOCKS.iter().any(|block| block.is_starting(&sidecar.host))
+                && !deadline.expired(sidecar.world.mono())
+            {
+                sidecar.world.sleep(STARTING_POLL).await;
+            }
             sidecar.become_ready();
         };
         drop(self.world.spawn("app attached", Box::pin(start)));

@@ -65,6 +65,11 @@ pub trait Block: Sync {
         Box::pin(ready(()))
     }
 
+    /// Whether a stop would now lose work that a ready app is expected to get. The app's readiness waits for a minute or so.
+    fn is_starting(&self, _host: &Host) -> bool {
+        false
+    }
+
     /// Starts the work that calls the app, after [`Block::attach`] of all blocks.
     fn start(&self, _host: &Arc<Host>, _health: HealthWatch) {}
 

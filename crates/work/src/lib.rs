@@ -6,6 +6,8 @@
 //! | file | what |
 //! |---|---|
 //! | `slots.rs` | [`Slots`]: gives each slot of a group to one task of one process, with the fence for its commits |
+//! | `claims.rs` | how running work outlasts the ownership of its slot, and when another process takes it over |
+//! | `pauses.rs` | [`Pauses`]: the backoff of a retry loop |
 //! | `standby.rs` | when a process that a rollout holds back takes part in a group |
 //! | `timers.rs` | [`Timers`]: waits for the rows of a table that is ordered by due time |
 //! | `scan.rs` | [`Scan`]: reads a range of a table, within a limit of rows and bytes |
@@ -17,18 +19,15 @@
 //! | `idempotency.rs` | [`idempotency`]: handles the first request with a key, and gives its response to the others |
 //! | `planted.rs` | bugs that tests switch on, to show that they find them |
 //!
-//! **Work outlasts ownership.** Slots move whenever a process joins, and a handler may run for days. So an owner does not
-//! wait for its handlers before it hands a slot over. It stores a *claim* before it starts one: the name of a
-//! [session](Slots::open_session), in a commit that carries the slot's fence. A later owner leaves claimed work alone until
-//! that session [has ended](Slots::session_ended). Without a failure, work therefore starts once.
-//!
 //! **Waiting costs nothing.** What waits for a time or a retry is a row in the store. It holds no task, permit or memory.
 #![forbid(unsafe_code)]
 
 mod caller;
+mod claims;
 mod drain;
 pub mod idempotency;
 pub mod once;
+mod pauses;
 pub mod planted;
 mod scan;
 mod slots;
@@ -41,6 +40,7 @@ mod tracker;
 
 pub use caller::{Away, Caller, NoAnswer};
 pub use drain::Drain;
+pub use pauses::Pauses;
 pub use scan::{Limit, Row, Scan};
 pub use slots::{LEASE, Slot, Slots};
 pub use streak::Streak;

@@ -1,11 +1,11 @@
 //! Ownership: a process joins a group, and runs one task for each slot that it owns.
 
-use crate::{RETRY_DELAY, until_done};
+use crate::RETRY_DELAY;
 use futures_util::{StreamExt, future::maybe_done, stream::FuturesUnordered};
 use outrigger_coordination::{
-    Assignment, Fence, GroupError, GroupStatus, Groups, Joining, Running, SessionError, Sessions,
+    Assignment, Fence, GroupError, GroupStatus, Groups, Joining, Running, Sessions,
 };
-use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, within};
+use outrigger_kernel::{BoxFuture, Deadline, TaskHandle};
 use outrigger_keyspace::{Space, StoreFault};
 use std::{collections::BTreeMap, fmt, pin::pin, sync::OnceLock, time::Duration};
 use tokio::sync::{oneshot, watch};
@@ -25,7 +25,7 @@ pub struct Slots {
     pub(crate) space: Space,
     pub(crate) store: String,
     groups: Groups,
-    sessions: Sessions,
+    pub(crate) sessions: Sessions,
     pub(crate) joining: Joining,
     pub(crate) standby: OnceLock<watch::Receiver<bool>>,
 }
@@ -191,43 +191,6 @@ impl Slots {
         }
     }
 
-    /// Opens a session for claims. It is apart from the membership, so that claims last after their process has left.
-    pub async fn open_session(&self) -> String {
-        let Joining { group, member, lifetime, .. } = &self.joining;
-        let open = || self.sessions.open(member, *lifetime, self.deadline());
-        until_done(&**self.space.world(), group, open).await.id
-    }
-
-    /// Renews `session` until `work` has ended, and then closes it. If it expires meanwhile, it is opened again, so that
-    /// the claims that nobody has taken away yet stay valid.
-    pub async fn keep_session(&self, session: &str, work: impl Future<Output = ()>) {
-        let (world, Joining { member, lifetime: lease, .. }) =
-            (&**self.space.world(), &self.joining);
-        let renew = async || {
-            let deadline = Deadline::after(world, *lease / 3);
-            match self.sessions.renew(session, deadline).await {
-                Err(SessionError::Gone) => {
-                    self.sessions.reopen(session, member, *lease, self.deadline()).await.is_ok()
-                }
-                renewed => renewed.is_ok(),
-            }
-        };
-        let renewing = async {
-            let mut pause = *lease / 3;
-            loop {
-                world.sleep(pause).await;
-                pause = if renew().await { *lease / 3 } else { RETRY_DELAY.min(*lease / 10) };
-            }
-        };
-        tokio::select! {
-            biased;
-            () = work => {}
-            () = renewing => {}
-        }
-        // If this fails, the session expires.
-        drop(self.sessions.close(session, self.deadline()).await);
-    }
-
     /// Whether the group is known to have another member.
     pub fn has_others(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move { self.status().await.is_ok_and(|status| status.members.len() > 1) })
@@ -250,38 +213,7 @@ impl Slots {
         &self.joining.member
     }
 
-    /// The sessions of the group's store, to check a claim within a transaction.
-    #[must_use]
-    pub fn sessions(&self) -> &Sessions {
-        &self.sessions
-    }
-
-    /// Waits until the session of a claim has ended, so that its work must be started again.
-    ///
-    /// All sessions expire while the store is away. So one that has expired counts as ended only if its process has not
-    /// opened it again a lease after the store has told so.
-    pub async fn session_ended(&self, session: &str) {
-        let (world, mut changes) = (&**self.space.world(), self.sessions.watch(session));
-        let status = || self.sessions.status(session, self.deadline());
-        let (lease, mut expires_at, mut was_missing) = (self.joining.lifetime, None, false);
-        loop {
-            if let Some(status) = until_done(world, &self.joining.group, status).await {
-                (expires_at, was_missing) = (Some(status.alive.expires_at), false);
-                let left = status.alive.expires_at.since(self.space.now());
-                let until = Deadline::after(world, left.max(Duration::from_millis(50)));
-                let _changed = within(world, until, changes.changed()).await;
-                continue;
-            }
-            // The margin is for a renewal that the store has lost in a crash.
-            let is_closed = expires_at.is_some_and(|at| self.space.now().plus(lease / 2) < at);
-            if is_closed || std::mem::replace(&mut was_missing, true) {
-                return;
-            }
-            world.sleep(lease).await;
-        }
-    }
-
-    fn deadline(&self) -> Deadline {
+    pub(crate) fn deadline(&self) -> Deadline {
         Deadline::after(&**self.space.world(), TIMEOUT)
     }
 }

@@ -13,7 +13,7 @@ use outrigger_coordination::GroupStatus;
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::storage_name;
-use outrigger_work::{Drain, Slots};
+use outrigger_work::{Drain, Pauses, Slots};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -28,7 +28,7 @@ use tokio::sync::{Notify, watch};
 /// How long a message waits for a host: if its type has never had one, and otherwise.
 const HOST_WAITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(30));
 /// The first and the longest pause before a message is sent again.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(5), Duration::from_millis(100));
 /// For how long the owners of the slots are relied on.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 /// The most types whose owners are kept.
@@ -155,7 +155,8 @@ impl Actors {
 
     async fn route(&self, message: &Message) -> Result<Response, ActorError> {
         let (world, slot) = (self.shared.world(), slot_of(&message.id));
-        let (mut pause, mut failed) = (PAUSES.0, None::<(Mono, Mono)>);
+        let mut pauses = PAUSES;
+        let mut failed = None::<(Mono, Mono)>;
         loop {
             let (began, mut wait) = (world.mono(), HOST_WAITS.1);
             let result =
@@ -187,8 +188,7 @@ impl Actors {
                 )));
             }
             failed = Some((first, now));
-            world.sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            world.sleep(pauses.fail()).await;
         }
     }
 

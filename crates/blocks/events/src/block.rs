@@ -76,6 +76,14 @@ impl Block for EventsBlock {
         })
     }
 
+    fn is_starting(&self, host: &Host) -> bool {
+        let components = host.components.load();
+        components
+            .of::<api::PubsubComponent>()
+            .values()
+            .any(|it| it.broker.is_storing_first_position())
+    }
+
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {
         let host = Arc::clone(host);
         Box::pin(async move { Subscriptions::of(&host).detach().await })

@@ -4,8 +4,9 @@
 use crate::{
     claim_check::{ClaimCheck, ClaimChecks, collector},
     consumers::Consumer,
-    dispatch::deliveries::{Command, CommandSender},
+    delivery::{Command, CommandSender},
     error::{StoreError, SubscribeError},
+    groups, kept,
     later::{self, Delayed},
     member::{self, Peers},
     publish::{KnownTopics, check_name},
@@ -15,10 +16,11 @@ use crate::{
     sweep,
     tables::TOPICS,
 };
+use arc_swap::ArcSwapOption;
 use outrigger_kernel::{Deadline, TaskHandle, within};
 use outrigger_keyspace::Space;
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     fmt,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -44,7 +46,7 @@ pub struct BrokerSettings {
     /// How many failed messages of one group may wait for a retry (stored, with a few hundred bytes of memory each);
     /// beyond, no new messages are read. 1,000,000.
     pub parked_max: usize,
-    /// How many messages of one group may wait for others of their key; beyond, no new ones are read. At most, and by
+    /// How many messages of one group may wait in memory for others of their key. At most, and by
     /// default, [`crate::limits::HELD_MAX`].
     pub held_max: usize,
     /// Whether messages are stored, for future groups, while their topic has no subscription. Yes.
@@ -91,7 +93,7 @@ pub struct KeepHandled {
 /// messages in flight are delivered again. [`Broker::close`] shuts it down gracefully.
 pub struct Broker {
     pub(crate) shared: Arc<Shared>,
-    /// The sweeper, the blob collector, and the task that publishes delayed messages.
+    /// Its background work, such as the sweeper.
     tasks: Vec<TaskHandle>,
 }
 
@@ -107,6 +109,10 @@ pub(crate) struct Shared {
     /// Knows the rollouts of apps.
     pub(crate) directory: std::sync::OnceLock<Arc<outrigger_calls::Directory>>,
     pub(crate) known_topics: KnownTopics,
+    /// The topics that hold streams; `None` until they have been read.
+    pub(crate) kept_topics: ArcSwapOption<BTreeSet<String>>,
+    /// By app: the groups that end with this process.
+    pub(crate) temporary_groups: watch::Sender<BTreeMap<String, String>>,
     pub(crate) delayed: Delayed,
     pub(crate) retentions: Retentions,
     claim_checks: Mutex<ClaimChecks>,
@@ -161,6 +167,8 @@ impl Broker {
             groups: Mutex::default(),
             directory: Default::default(),
             known_topics: KnownTopics::default(),
+            kept_topics: ArcSwapOption::empty(),
+            temporary_groups: watch::Sender::default(),
             retentions: Retentions::default(),
             claim_checks: Mutex::default(),
             closed: AtomicBool::new(false),
@@ -169,7 +177,10 @@ impl Broker {
         let sweeper = world.spawn("events sweeper", Box::pin(sweep::run(Arc::clone(&shared))));
         let mover = world.spawn("events for later", Box::pin(later::run(Arc::clone(&shared))));
         let collector = world.spawn("events blobs", Box::pin(collector::run(Arc::clone(&shared))));
-        Arc::new(Self { shared, tasks: vec![sweeper, mover, collector] })
+        let kept = world.spawn("events streams", Box::pin(kept::follow(Arc::clone(&shared))));
+        let groups =
+            world.spawn("events groups", Box::pin(groups::expire_temporary(Arc::clone(&shared))));
+        Arc::new(Self { shared, tasks: vec![sweeper, mover, collector, kept, groups] })
     }
 
     /// Sets the retention of handled messages. A group can be reset to retained messages ([`Broker::replay`]), and a
@@ -242,6 +253,11 @@ impl Broker {
     /// Ends all subscriptions as [`SubscriptionHandle::stop`] does, and refuses new ones. Publishing still works.
     /// The consumers of other processes move on to the next dispatcher.
     pub async fn close(&self, grace: Duration) {
+        self.close_dispatchers(grace).await;
+        Box::pin(self.shared.end_temporary_groups()).await;
+    }
+
+    async fn close_dispatchers(&self, grace: Duration) {
         let dispatchers: Vec<CommandSender> = {
             let groups = self.shared.groups();
             self.shared.closed.store(true, Ordering::Relaxed);

@@ -137,6 +137,10 @@ impl Verdict {
     }
 }
 
+/// Asks that the deliveries to a consumer start in the order in which they were dispatched. None waits for another's verdict.
+#[derive(Debug, Default)]
+pub struct StartOrder(pub(crate) ());
+
 /// Handles messages.
 pub trait Consumer: Send + Sync + 'static {
     /// Handles `batch` and returns a verdict for each message, in order. The batch has one message unless the
@@ -146,7 +150,7 @@ pub trait Consumer: Send + Sync + 'static {
 
     /// For a consumer that sends all messages down one connection, where their order shows. Without it, concurrent
     /// deliveries start in any order.
-    fn start_order(&self) -> Option<&crate::StartOrder> {
+    fn start_order(&self) -> Option<&StartOrder> {
         None
     }
 
@@ -362,8 +366,11 @@ impl Consumers {
         }
     }
 
-    pub(crate) fn is_leaving(&self, subscriber: &Arc<Subscriber>) -> bool {
-        let entry = self.entries.iter().find(|entry| Arc::ptr_eq(&entry.subscriber, subscriber));
+    pub(crate) fn is_leaving(&self, subscriber: &Subscriber) -> bool {
+        let entry = self
+            .entries
+            .iter()
+            .find(|entry| std::ptr::eq(&raw const *entry.subscriber, subscriber));
         entry.is_none_or(|entry| entry.leaving.is_some())
     }
 

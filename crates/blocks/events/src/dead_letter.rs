@@ -40,6 +40,8 @@ pub const ORIGINAL: &str = "dead-letter.original";
 pub const REDRIVE_GROUP: &str = "dead-letter.redrive-group";
 /// Metadata of the copy of an external broker's dead letter: the namespace of the app that gave it up.
 pub(crate) const NAMESPACE: &str = "dead-letter.namespace";
+/// Metadata of an event that a broker has refused: its ordering key, which may be too long for a key of our store.
+pub(crate) const KEY: &str = "dead-letter.key";
 /// Metadata of a failed message that may become a dead letter: when and why it failed first. Consumers do not see it.
 pub(crate) const FIRST_FAILURE: &str = "failed.first";
 
@@ -139,6 +141,20 @@ pub(crate) struct Provenance<'a> {
 }
 
 impl Provenance<'_> {
+    /// Logs that the message is given up without a dead letter.
+    pub(crate) fn log_dropped(&self) {
+        let Self { cause, reason, topic, group, id, attempts } = *self;
+        tracing::warn!(
+            topic,
+            group,
+            id,
+            cause = cause.word(),
+            reason,
+            attempts,
+            "message dropped for good"
+        );
+    }
+
     /// Writes it into the metadata of a dead letter.
     pub(crate) fn note(&self, metadata: &mut BTreeMap<String, String>, now: Wall) {
         let notes = [

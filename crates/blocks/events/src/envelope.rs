@@ -64,6 +64,9 @@ impl Form {
             "application/sql",
             "application/x-ndjson",
         ];
+        if content_type == "application/json" {
+            return Self::Json;
+        }
         let lower = content_type.to_ascii_lowercase();
         let (media_type, parameters) = lower.split_once(';').unwrap_or((&lower, ""));
         let media_type = media_type.trim();
@@ -314,7 +317,10 @@ impl Envelope {
     pub fn parse(json: &[u8]) -> Result<Self, EnvelopeError> {
         let mut envelope =
             Self { text: String::with_capacity(json.len()), members: Vec::with_capacity(16) };
-        let mut reader = serde_json::Deserializer::from_slice(without_bom(json));
+        // Checked once here, and not again for each member.
+        let json = str::from_utf8(without_bom(json))
+            .map_err(|error| EnvelopeError::NotAnObject(error.to_string()))?;
+        let mut reader = serde_json::Deserializer::from_str(json);
         let read = reader.deserialize_map(&mut envelope).and_then(|()| reader.end());
         read.map(|()| envelope).map_err(|error| EnvelopeError::NotAnObject(error.to_string()))
     }
@@ -338,13 +344,22 @@ impl Envelope {
     /// The JSON text of the member `name`; the last one, should there be several.
     #[must_use]
     pub fn raw(&self, name: &str) -> Option<&str> {
-        self.members().rfind(|(member, _)| *member == name).map(|(_, json)| json)
+        let is_named = |member: &Range<usize>| {
+            member.len() == name.len() && self.text[member.clone()] == *name
+        };
+        let (_, json) = self.members.iter().rfind(|(member, _)| is_named(member))?;
+        Some(&self.text[json.clone()])
     }
 
     /// The member `name`, if it is a string.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<String> {
-        self.raw(name).and_then(|json| serde_json::from_str(json).ok())
+        self.borrowed_text(name).map(Cow::into_owned)
+    }
+
+    /// The same without a copy, unless it has escapes.
+    pub(crate) fn borrowed_text(&self, name: &str) -> Option<Cow<'_, str>> {
+        string_in(self.raw(name)?)
     }
 
     /// The `id`; empty if it is missing or not a string. The same holds for the other attributes.
@@ -402,7 +417,8 @@ impl Envelope {
         let Some(json) = self.raw("data").filter(|json| *json != "null") else {
             return Ok(Bytes::new());
         };
-        let is_json = Form::of(&self.content_type()) == Form::Json;
+        let is_json =
+            Form::of(&self.borrowed_text("datacontenttype").unwrap_or_default()) == Form::Json;
         let text = if is_json { None } else { self.text("data") };
         Ok(text.map_or_else(|| Bytes::copy_from_slice(json.as_bytes()), Bytes::from))
     }
@@ -504,6 +520,16 @@ impl<'de> Visitor<'de> for &mut Envelope {
             self.push(&name, json);
         }
         Ok(())
+    }
+}
+
+/// The string that the valid JSON text `json` is, if it is one.
+pub(crate) fn string_in(json: &str) -> Option<Cow<'_, str>> {
+    let content = json.strip_prefix('"')?.strip_suffix('"')?;
+    if content.contains('\\') {
+        serde_json::from_str(json).ok().map(Cow::Owned)
+    } else {
+        Some(Cow::Borrowed(content))
     }
 }
 

@@ -15,9 +15,9 @@ mod deduplication;
 mod driver;
 pub(crate) mod held;
 mod messages;
-mod outgoing;
 
 pub use any::{AnyBroker, External, ForgetError};
+pub(crate) use dead_letters::Copies;
 
 use crate::{NewMessage, PublishError, SubscribeError};
 use bytes::Bytes;
@@ -85,6 +85,12 @@ pub trait ExternalBroker: Send + Sync + 'static {
         group: &'a str,
         member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>>;
+
+    /// Whether a new group has chosen where it begins, and the system has yet to store that. If the runtime stopped now, the next
+    /// would choose a later position, and skip the messages in between.
+    fn is_storing_first_position(&self) -> bool {
+        false
+    }
 
     /// The broker as configured by the metadata of one subscription; `None` if the metadata change nothing.
     ///

@@ -1,8 +1,10 @@
 //! Topics that are kept for ever, as the log of another block that refers to their messages by stamp.
 
 use crate::{
-    Broker, Delivery, NewMessage, PublishError, notice,
+    Broker, Delivery, NewMessage, PublishError,
+    broker::Shared,
     publish::Prepared,
+    skip::remove_parked,
     tables::{
         ATTEMPTS, Cursor, GROUPS, GroupKeys, KEPT_TOPICS, Message, Topic, TopicKeys, stamped,
         unpack,
@@ -11,8 +13,8 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall, logical, within};
 use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, Space, Stamp, StoreFault, Write};
-use outrigger_work::Scan;
-use std::sync::Arc;
+use outrigger_work::{Scan, until_done};
+use std::{collections::BTreeSet, sync::Arc};
 
 /// How far a consumer group has come with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +25,7 @@ pub enum Handling {
     Behind,
     /// It has failed at the message, and will try again.
     Failing,
-    /// It has acknowledged the message, or given it up.
+    /// It has acknowledged the message, or an operator has skipped it.
     Done,
 }
 
@@ -65,12 +67,16 @@ impl Broker {
     /// # Errors
     /// When the store cannot be read.
     pub async fn kept_topics(&self) -> Result<Vec<String>, StoreFault> {
-        let snapshot = self.space().snapshot(Level::Linearizable).await?;
-        let rows =
-            Scan::new(&*snapshot, &KEPT_TOPICS, KEPT_TOPICS.range(&(self.name().to_owned(),)))
-                .rows()
-                .await?;
-        Ok(rows.into_iter().map(|row| row.key.1).collect())
+        Ok(self.shared.read_kept_topics().await?.into_iter().collect())
+    }
+
+    /// Whether `topic` is kept for ever, and so takes no other messages.
+    pub(crate) async fn is_kept(&self, topic: &str) -> Result<bool, StoreFault> {
+        let known = self.shared.kept_topics.load().as_ref().map(|all| all.contains(topic));
+        match known {
+            Some(is_kept) => Ok(is_kept),
+            None => Ok(Box::pin(self.shared.read_kept_topics()).await?.contains(topic)),
+        }
     }
 
     /// The messages with these stamps.
@@ -119,23 +125,19 @@ impl Broker {
     /// # Errors
     /// When the store fails.
     pub async fn erase_failed(&self, topic: &str, key: &str, end: Stamp) -> Result<(), StoreFault> {
-        let (snapshot, mut writes) =
-            (self.space().snapshot(Level::Linearizable).await?, Vec::new());
-        let mut groups = Scan::new(&*snapshot, &GROUPS, TopicKeys::new(self.name(), topic).groups);
-        for group in groups.rows().await? {
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
+        let groups = Scan::new(&*snapshot, &GROUPS, TopicKeys::new(self.name(), topic).groups)
+            .rows()
+            .await?;
+        for group in groups {
             let keys = GroupKeys::new(self.name(), topic, &group.key.2);
-            let mut failed =
-                Scan::new(&*snapshot, &ATTEMPTS, KeyRange::prefix(keys.attempts.clone()));
-            while let Some(row) = failed.next().await? {
-                if row.value.key == key && row.key.4 < end {
-                    let deleted = [stamped(&keys.parked, row.key.4), keys.claim.clone()];
-                    writes.extend(deleted.map(|key| Write::Delete { key }));
-                    writes.push(notice::wake_up(&keys));
-                }
-            }
-        }
-        if !writes.is_empty() {
-            self.space().write_making_room(writes).await?;
+            let earlier = KeyRange::new(keys.attempts.clone(), stamped(&keys.attempts, end));
+            // Until it has ended, the group's dispatcher may park more of them.
+            while remove_parked(self.space(), &keys, earlier.clone(), |_, attempts| {
+                attempts.key == key
+            })
+            .await?
+            {}
         }
         Ok(())
     }
@@ -157,6 +159,9 @@ impl Broker {
             let mut found = space.snapshot(Level::Linearizable).await?.get_many(&wanted).await?;
             let handling = match (found.pop().flatten(), found.pop().flatten()) {
                 (_, None) => Handling::NoGroup,
+                (Some(parked), _) if ATTEMPTS.decode(parked.bytes.clone())?.is_spilled() => {
+                    Handling::Behind
+                }
                 (Some(_), _) => Handling::Failing,
                 (None, Some(cursor)) => {
                     let Cursor { floor, runs, .. } = Cursor::decode_record(cursor.bytes)?;
@@ -183,5 +188,26 @@ impl Broker {
                 return Ok(handling);
             }
         }
+    }
+}
+
+impl Shared {
+    async fn read_kept_topics(&self) -> Result<BTreeSet<String>, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let all = KEPT_TOPICS.range(&(self.name.to_string(),));
+        let rows = Scan::new(&*snapshot, &KEPT_TOPICS, all).rows().await?;
+        Ok(rows.into_iter().map(|row| row.key.1).collect())
+    }
+}
+
+/// Keeps the names of the kept topics in memory, so that a publish need not read them.
+pub(crate) async fn follow(shared: Arc<Shared>) {
+    let mut changes = shared.space.watch(KEPT_TOPICS.range(&(shared.name.to_string(),)));
+    loop {
+        let all =
+            until_done(&**shared.space.world(), "topics of streams", || shared.read_kept_topics())
+                .await;
+        shared.kept_topics.store(Some(Arc::new(all)));
+        changes.changed().await;
     }
 }

@@ -10,6 +10,9 @@
 //! A message is released when no message of its lane is in flight and no earlier one is held or blocked. So at most one
 //! delivery has messages of a key, and a failed message blocks only later ones of its key. Held messages stay unsettled
 //! in the log; beyond a byte limit only their positions stay in memory, and they are read again when their turn comes.
+//! Too many of them behind failing ones are spilled (`spilled.rs`).
+
+mod spilled;
 
 use crate::ledger::Pending;
 use bytes::Bytes;
@@ -34,6 +37,8 @@ pub(crate) enum Turn {
     Of(Pending),
     /// These messages (stamp and size) must be read again and passed to [`Lanes::fill`].
     Read(Vec<(Stamp, usize)>),
+    /// The next messages of this key are spilled, and must be [taken](Lanes::take_spilled) and loaded.
+    Spilled(Key),
 }
 
 /// The lanes of one group.
@@ -42,6 +47,8 @@ pub(crate) struct Lanes {
     lanes: HashMap<Key, Lane>,
     /// The key and size of each message that is being read again.
     reading: HashMap<Stamp, (Key, usize)>,
+    /// The keys whose held messages [could be spilled](Lane::is_stalled).
+    stalled: BTreeSet<Key>,
     /// The sum over all lanes.
     load: Load,
     /// How many bytes may be held in memory.
@@ -56,6 +63,8 @@ struct Load {
     bytes: usize,
     /// Messages that could join the batch of a ready message of their key.
     followers: usize,
+    /// Spilled messages, which do not count as held.
+    spilled: usize,
 }
 
 #[derive(Default)]
@@ -66,6 +75,8 @@ struct Lane {
     waits: bool,
     blocked: BTreeSet<Stamp>,
     held: VecDeque<HeldMessage>,
+    /// In the order of the log.
+    spilled: VecDeque<spilled::Spilled>,
     /// The number and bytes of held messages that are in memory.
     here: (usize, usize),
 }
@@ -173,7 +184,7 @@ impl Lanes {
     }
 
     fn next(&mut self, key: &Key) -> Turn {
-        let mut turn = self.change(key, Lane::next);
+        let mut turn = self.change(key, |lane| lane.next(key));
         if let Turn::Read(held) = &mut turn {
             if self.load.bytes >= self.bytes_max {
                 held.truncate(1);
@@ -190,15 +201,26 @@ impl Lanes {
     fn change<T>(&mut self, key: &Key, change: impl FnOnce(&mut Lane) -> T) -> T {
         let lane = self.lanes.entry(Arc::clone(key)).or_default();
         let before = lane.load();
+        let was_stalled = lane.is_stalled();
         let result = change(lane);
+        match (was_stalled, lane.is_stalled()) {
+            (false, true) => drop(self.stalled.insert(Arc::clone(key))),
+            (true, false) => drop(self.stalled.remove(key)),
+            _ => {}
+        }
         let after = lane.load();
-        if lane.out == 0 && lane.blocked.is_empty() && lane.held.is_empty() {
+        if lane.out == 0
+            && lane.blocked.is_empty()
+            && lane.held.is_empty()
+            && lane.spilled.is_empty()
+        {
             self.lanes.remove(key);
         }
         let count = |sum: &mut usize, before, after| *sum = *sum - before + after;
         count(&mut self.load.messages, before.messages, after.messages);
         count(&mut self.load.bytes, before.bytes, after.bytes);
         count(&mut self.load.followers, before.followers, after.followers);
+        count(&mut self.load.spilled, before.spilled, after.spilled);
         result
     }
 }
@@ -206,7 +228,12 @@ impl Lanes {
 impl Lane {
     fn load(&self) -> Load {
         let followers = if self.waits { self.here.0 } else { 0 };
-        Load { messages: self.held.len(), bytes: self.here.1, followers }
+        Load {
+            messages: self.held.len(),
+            bytes: self.here.1,
+            followers,
+            spilled: self.spilled.len(),
+        }
     }
 
     /// Holds `message`; its value only if it fits into `room` and all earlier values are in memory.
@@ -229,7 +256,9 @@ impl Lane {
     fn pop(&mut self) -> Result<Pending, Turn> {
         let Some(first) = self.held.front() else { return Err(Turn::Wait) };
         let blocked = self.blocked.first().is_some_and(|blocked| *blocked < first.message.stamp);
-        if blocked && !planted(Bug::Overtake) {
+        let is_behind_spilled =
+            self.first_spilled().is_some_and(|spilled| spilled < first.message.stamp);
+        if is_behind_spilled || (blocked && !planted(Bug::Overtake)) {
             return Err(Turn::Wait);
         }
         if !first.in_memory {
@@ -253,9 +282,12 @@ impl Lane {
     }
 
     /// Releases the next message, if possible.
-    fn next(&mut self) -> Turn {
+    fn next(&mut self, key: &Key) -> Turn {
         if self.out > 0 {
             return Turn::Wait;
+        }
+        if self.is_next_spilled() {
+            return Turn::Spilled(Arc::clone(key));
         }
         match self.pop() {
             Ok(message) => {

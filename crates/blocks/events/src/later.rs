@@ -1,5 +1,5 @@
 //! Delayed messages: they wait in a table ordered by time, and one commit moves them on when they are due: into their
-//! topics, or into the queue for an external broker (`external/outgoing.rs`).
+//! topics, or into the queue for an external broker (`relay/outgoing.rs`).
 //!
 //! Every process that has the broker open sleeps until the first message is due. When several wake, their commits
 //! conflict, and the later ones find nothing left to move.

@@ -12,15 +12,17 @@
 //! Messages with a key pass a [lane](crate::lanes) before they wait: one at a time, in the order of the log.
 //!
 //! This file handles a message that is acknowledged at its first attempt. `parking.rs` handles failed messages,
-//! `urgent.rs` those that overtake a backlog, and `changes.rs` queues the writes of both. `ack_set.rs` holds which
-//! messages are settled.
+//! `spill.rs` those that wait behind them, and `urgent.rs` those that overtake a backlog. `changes.rs` queues the writes of all
+//! three. `ack_set.rs` holds which messages are settled.
 
 mod ack_set;
 mod changes;
 mod parking;
+mod spill;
 mod urgent;
 
 use crate::{
+    consumers::ReadyMessages,
     lanes::{Key, Lanes, Turn},
     tables::{Cursor, GroupKeys, Members, Span, is_urgent, key_of, pack},
 };
@@ -124,6 +126,7 @@ pub(crate) struct Ledger {
     lanes: Option<Lanes>,
     /// Memory limit for messages that wait for earlier ones of their key.
     held_bytes: usize,
+    spill: spill::Spill,
     parked: BTreeMap<Stamp, Parked>,
     /// Messages to load, by due time: parked messages, and messages of lanes that are not in memory.
     parked_until: BTreeSet<(Mono, Stamp)>,
@@ -164,6 +167,7 @@ impl Ledger {
             due_first: false,
             lanes: None,
             held_bytes,
+            spill: spill::Spill::default(),
             parked: BTreeMap::new(),
             parked_until: BTreeSet::new(),
             deferred_until: BTreeMap::new(),
@@ -189,11 +193,21 @@ impl Ledger {
     /// Adds messages read from the range of [`Ledger::unread`]; `more` says that the range has more. Returns whether
     /// another read should follow at once.
     pub(crate) fn read(&mut self, messages: Vec<(Stamp, Bytes)>, more: bool, now: Mono) -> bool {
+        self.spill.is_worth_a_look = true;
         for (stamp, value) in messages {
             let ordinal = Some(self.next_ordinal);
             self.next_ordinal += 1;
             self.read_to = stamp;
             let key = key_of(&value).map(|key| self.lanes().key(key));
+            if key.as_ref().is_some_and(|key| {
+                self.parked.contains_key(&stamp) || self.lanes().is_spilled(key, stamp)
+            }) {
+                // The group was replayed. The parked copy has the message's place in its lane.
+                self.settled.settle(self.next_ordinal - 1, Span::of(stamp));
+                self.settled_count += 1;
+                self.cursor_dirty = true;
+                continue;
+            }
             let (failed, deferred, since) = (0, None, now);
             let urgent = is_urgent(&value);
             self.enter(Pending { stamp, ordinal, failed, deferred, since, key, urgent, value });
@@ -226,6 +240,7 @@ impl Ledger {
         match turn {
             Turn::Wait => {}
             Turn::Of(message) => self.queue(&message).push_front(message),
+            Turn::Spilled(key) => self.load_spilled(&key),
             Turn::Read(held) => {
                 self.parked_until.extend(held.into_iter().map(|(stamp, _)| (Mono(0), stamp)));
             }
@@ -245,15 +260,15 @@ impl Ledger {
         self.urgent.len() + self.waiting.len() + self.due.len() + self.held()
     }
 
-    /// How many messages are ready for delivery.
-    pub(crate) fn waiting(&self) -> usize {
+    /// The messages that are ready for delivery. Their bytes leave out those that follow another of their key.
+    pub(crate) fn ready(&self) -> ReadyMessages {
+        let queues = [&self.urgent, &self.waiting, &self.due];
         let followers = self.lanes.as_ref().map_or(0, Lanes::followers);
-        self.urgent.len() + self.waiting.len() + self.due.len() + followers
-    }
-
-    /// The bytes of the messages that wait for a consumer, without those that follow another of their key.
-    pub(crate) fn waiting_bytes(&self) -> usize {
-        self.urgent.bytes() + self.waiting.bytes() + self.due.bytes()
+        ReadyMessages {
+            messages: queues.map(Queue::len).iter().sum::<usize>() + followers,
+            bytes: queues.map(Queue::bytes).iter().sum(),
+            since: queues.into_iter().filter_map(Queue::since).min(),
+        }
     }
 
     /// How many messages wait for others of their key.
@@ -284,11 +299,6 @@ impl Ledger {
     /// How many messages are in the tables of failed messages, including those in memory.
     pub(crate) fn parked(&self) -> usize {
         self.parked.len()
-    }
-
-    /// Since when the oldest waiting message waits.
-    pub(crate) fn waiting_since(&self) -> Option<Mono> {
-        [self.urgent.since(), self.waiting.since(), self.due.since()].into_iter().flatten().min()
     }
 
     // Delivering and requeueing.
@@ -420,7 +430,8 @@ impl Ledger {
             unread.sort_by_key(|span| span.first);
             let spans = settled.spans().chain(unread);
             let runs = pack(floor, spans);
-            let cursor = Cursor { floor: floor.into(), runs, settled: count };
+            let cursor =
+                Cursor { floor: floor.into(), runs, settled: count, ..self.spill_summary() };
             let (key, value) = (self.keys.cursor.clone(), cursor.encode_record());
             plan.writes.push(Write::Put { key, value, expires_at: None });
         }

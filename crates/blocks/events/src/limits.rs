@@ -18,7 +18,8 @@ pub const IN_FLIGHT_MAX: usize = 30_000;
 pub const WINDOW_MAX: usize = 20_000;
 /// Longest reason kept with a dead letter, in bytes; a longer one is truncated.
 pub const REASON_BYTES_MAX: usize = 1024;
-/// Most messages of one group that wait for others of their key; beyond, no new ones are read.
+/// Most messages of one group that wait for others of their key in memory. Beyond, those behind a failing one
+/// are moved to the store.
 pub const HELD_MAX: usize = 20_000;
 /// Most urgent messages of one group that may be taken from the log ahead of the read position.
 pub const OVERTAKING_MAX: usize = 1_000;

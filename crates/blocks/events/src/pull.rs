@@ -13,13 +13,12 @@ use crate::{
     AnyBroker, Consumer, Delivery, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict,
     error::StoreError,
 };
-use bytes::Bytes;
 use futures_util::future::join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use std::{
     collections::{HashMap, VecDeque},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -36,6 +35,8 @@ pub struct Puller {
     /// The prefix of its receipts, which distinguishes them from those of other pullers.
     id: u64,
     leases: Arc<Leases>,
+    /// The leases, and the steps before them.
+    consumer: Arc<dyn Consumer>,
     joined: tokio::sync::Mutex<Option<Arc<SubscriptionHandle>>>,
 }
 
@@ -48,19 +49,9 @@ pub struct Pulled {
     pub delivery: Delivery,
 }
 
-/// Is told what becomes of the messages of a [`Puller`].
-pub(crate) trait PullObserver: Send + Sync {
-    /// A lease has ended with `verdict`, after `took`.
-    fn ended(&self, delivery: &Delivery, verdict: &Verdict, took: Duration);
-
-    /// A message has expired before it was pulled.
-    fn expired(&self, data: &Bytes);
-}
-
 /// Leases messages to receivers, and waits for their verdicts.
 struct Leases {
     world: Arc<dyn World>,
-    observer: OnceLock<Box<dyn PullObserver>>,
     state: Mutex<LeaseState>,
 }
 
@@ -92,16 +83,29 @@ impl Puller {
     /// use.
     #[must_use]
     pub fn new(broker: AnyBroker, options: SubscribeOptions, world: Arc<dyn World>) -> Arc<Self> {
-        // The lease replaces the delivery timeout.
-        let options = SubscribeOptions { delivery_timeout: Some(Duration::MAX), ..options };
-        let (id, joined) = (world.random(), tokio::sync::Mutex::default());
-        let leases = Arc::new(Leases { world, observer: OnceLock::new(), state: Mutex::default() });
-        Arc::new(Self { broker, options, id, leases, joined })
+        Self::with_steps(broker, options, world, |leases| leases)
     }
 
-    /// Sets the observer. Only the first call has an effect.
-    pub(crate) fn set_observer(&self, observer: impl PullObserver + 'static) {
-        drop(self.leases.observer.set(Box::new(observer)));
+    /// The same with `steps` that messages pass before they are leased.
+    pub(crate) fn with_steps(
+        broker: AnyBroker,
+        options: SubscribeOptions,
+        world: Arc<dyn World>,
+        steps: impl FnOnce(Arc<dyn Consumer>) -> Arc<dyn Consumer>,
+    ) -> Arc<Self> {
+        // The lease replaces the delivery timeout.
+        let options = SubscribeOptions { delivery_timeout: Some(Duration::MAX), ..options };
+        let id = world.random();
+        let leases = Arc::new(Leases { world, state: Mutex::default() });
+        let consumer = steps(Arc::clone(&leases) as _);
+        Arc::new(Self {
+            broker,
+            options,
+            id,
+            leases,
+            consumer,
+            joined: tokio::sync::Mutex::default(),
+        })
     }
 
     /// Receives up to `max_messages` messages, each leased for `lease`. Waits for the first until `due`.
@@ -147,7 +151,7 @@ impl Puller {
         Ok(receiving.finish().into_iter().map(pulled).collect())
     }
 
-    /// Leaves the group, once the leased messages are settled or `grace` is over. No receive may be in progress or follow.
+    /// Leaves the group, once the leased messages are settled or `grace` is over. A later receive joins it again.
     pub async fn stop(&self, grace: Duration) {
         let joined = self.joined.lock().await.take();
         if let Some(handle) = joined {
@@ -193,7 +197,7 @@ impl Puller {
         if let Some(handle) = joined.as_ref().filter(|handle| !handle.has_ended()) {
             return Ok(Arc::clone(handle));
         }
-        let consumer = Arc::clone(&self.leases) as Arc<dyn Consumer>;
+        let consumer = Arc::clone(&self.consumer);
         let handle = Arc::new(self.broker.subscribe(self.options.clone(), consumer).await?);
         {
             let mut state = self.leases.state();
@@ -276,19 +280,7 @@ impl Leases {
 
 impl Consumer for Leases {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        let observed = |delivery: Delivery| async move {
-            let began = self.world.mono();
-            let verdict = self.verdict_of(delivery.clone()).await;
-            if let Some(observer) = self.observer.get().filter(|_| verdict != Verdict::Release) {
-                observer.ended(&delivery, &verdict, self.world.mono().since(began));
-            }
-            verdict
-        };
-        Box::pin(join_all(batch.into_iter().map(observed)))
-    }
-
-    fn record_expired(&self, data: &Bytes) -> bool {
-        self.observer.get().inspect(|observer| observer.expired(data)).is_some()
+        Box::pin(join_all(batch.into_iter().map(|delivery| self.verdict_of(delivery))))
     }
 }
 

@@ -10,6 +10,7 @@ use crate::{
     error::{IllegalName, StoreError},
     notice,
     publish::check_name,
+    skip::remove_parked,
     sweep::COMMIT_WITHIN,
     tables::{
         Cursor, Group, GroupKeys, Message, STORED_MESSAGES, Tally, TopicKeys, Trim, parse_id,
@@ -109,14 +110,21 @@ impl Broker {
         let (shared, space) = (&self.shared, &self.shared.space);
         let of_topic = TopicKeys::new(&shared.name, topic);
         let of_group = GroupKeys::new(&shared.name, topic, group);
-        let offset = loop {
+        let (floor, offset) = loop {
             let found = self.locate(&of_topic, place).await?;
             match set(space, &of_topic, &of_group, found, is_anew).await? {
-                CursorMove::At(offset) => break offset,
+                CursorMove::At(offset) => break (found.1, offset),
                 CursorMove::NoGroup => return Err(no_group(topic, group)),
                 CursorMove::Outdated => {}
             }
         };
+        if *place == Place::End {
+            let all = KeyRange::prefix(of_group.attempts.clone());
+            let skipping = remove_parked(space, &of_group, all, |stamp, parked| {
+                parked.is_spilled() && stamp <= floor
+            });
+            skipping.await.map_err(StoreError::from)?;
+        }
         // A group without consumers has no dispatcher that would ask for this.
         shared.to_sweep.send_if_modified(|topics| topics.insert(topic.into()));
         let snapshot = space.snapshot(Level::Linearizable).await.map_err(StoreError::from)?;
@@ -225,7 +233,7 @@ async fn set(
         // Skip messages that were deleted meanwhile.
         let (gone, count) = trim.start();
         let (floor, settled) = if gone > floor { (gone, count) } else { (floor, offset) };
-        let cursor = Cursor { floor: floor.into(), runs: Vec::new(), settled };
+        let cursor = Cursor { floor: floor.into(), settled, ..Cursor::default() };
         let put = |key: &bytes::Bytes, value| {
             tx.write(Write::Put { key: key.clone(), value, expires_at: None });
         };

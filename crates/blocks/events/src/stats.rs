@@ -74,6 +74,7 @@ pub(crate) struct Counters {
     pub(crate) waiting: AtomicUsize,
     pub(crate) in_flight: AtomicUsize,
     pub(crate) parked: AtomicUsize,
+    pub(crate) spilled: AtomicUsize,
     pub(crate) delivered: AtomicU64,
     pub(crate) acked: AtomicU64,
     pub(crate) retried: AtomicU64,
@@ -160,16 +161,19 @@ async fn group(
     {
         let settled = counters.settled.load(Ordering::Relaxed);
         let failed = as_u64(dispatch.parked);
-        let lag = published.saturating_sub(settled).saturating_add(failed);
+        let spilled = as_u64(counters.spilled.load(Ordering::Relaxed));
+        let lag = published.saturating_sub(settled) + failed + spilled;
         return Ok(GroupStats { group, lag, failed, dispatch, ..GroupStats::default() });
     }
     let name = (shared.name.to_string(), topic.to_owned(), PARTITION, group);
     let cursor = read::<Cursor>(snapshot, &CURSORS.key(&name)).await?.unwrap_or_default();
-    let (mut scan, mut failed) = (Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name)), 0);
-    while scan.next().await?.is_some() {
-        failed += 1;
+    let mut parked = Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name));
+    let mut failed = 0;
+    let mut lag = published.saturating_sub(cursor.settled);
+    while let Some(row) = parked.next().await? {
+        failed += u64::from(!row.value.is_spilled());
+        lag += 1;
     }
-    let lag = published.saturating_sub(cursor.settled).saturating_add(failed);
     Ok(GroupStats { group: name.3, lag, failed, ..GroupStats::default() })
 }
 

@@ -3,22 +3,22 @@
 use crate::{
     broker::{GroupName, RunningDispatcher, Shared},
     consumers::{Consumer, Subscriber},
-    dispatch::{
-        self, Start,
-        adoption::Survivor,
-        deliveries::{Command, CommandSender, commands},
-    },
+    delivery::{Command, CommandSender, commands},
+    dispatch::{self, Start, adoption::Survivor},
     error::{StoreError, SubscribeError},
     member::{self, Held, Refused, Unsettled},
     stats::Counters,
     subscription::{SubscribeOptions, SubscriptionHandle},
     tables::GroupKeys,
 };
+use outrigger_work::Pauses;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 /// First and longest backoff before joining the dispatching process is retried.
-const HELD_PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(640));
+const HELD_PAUSES: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(640));
+/// How often it is retried.
+const HELD_RETRIES: u32 = 7;
 
 impl Shared {
     pub(crate) fn subscriber(
@@ -36,7 +36,7 @@ impl Shared {
         options: &SubscribeOptions,
         unsettled: &Arc<Unsettled>,
     ) -> Result<SubscriptionHandle, SubscribeError> {
-        let mut pause = HELD_PAUSES.0;
+        let mut pauses = HELD_PAUSES;
         loop {
             let (consumer, survivor) = (Arc::clone(unsettled) as _, Arc::clone(unsettled) as _);
             let subscriber = self.subscriber(options.clone(), consumer, Some(survivor));
@@ -48,11 +48,10 @@ impl Shared {
                     settled => return settled,
                 },
             };
-            if pause > HELD_PAUSES.1 {
+            if pauses.failures() == HELD_RETRIES {
                 return Err(refused);
             }
-            self.space.world().sleep(pause).await;
-            pause *= 2;
+            self.space.world().sleep(pauses.fail()).await;
         }
     }
 

@@ -2,15 +2,26 @@
 
 use crate::{
     consumers::Subscriber,
-    dispatch::deliveries::{Command, CommandSender},
+    delivery::{Command, CommandSender},
     error::SubscribeError,
     publish::check_name,
 };
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_resilience::{Backoff, Matching, Retry};
+use outrigger_resources::spellings;
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+
+/// The metadata entry by which a subscription says that it is no projection.
+const PROJECTION: &str = "projection";
+
+/// Whether `metadata` is that of a subscription that is no projection.
+pub(crate) fn allows_skipping(metadata: &BTreeMap<String, String>) -> bool {
+    metadata.iter().any(|(name, text)| {
+        name.eq_ignore_ascii_case(PROJECTION) && spellings::switch(text) == Ok(false)
+    })
+}
 
 /// The options of one consumer's subscription.
 #[derive(Clone, Debug)]
@@ -55,6 +66,19 @@ impl SubscribeOptions {
             app: String::new(),
             instance_of: Default::default(),
         }
+    }
+
+    /// Lets the subscription give up events of streams like any others. Otherwise it is a projection, which retries them until
+    /// they succeed or an operator [skips](crate::Broker::skip) them.
+    #[must_use]
+    pub fn skipping(mut self) -> Self {
+        self.metadata.insert(PROJECTION.to_owned(), "false".to_owned());
+        self
+    }
+
+    /// Whether it is [no projection](Self::skipping).
+    pub(crate) fn may_skip(&self) -> bool {
+        allows_skipping(&self.metadata)
     }
 
     /// Validates the names of the topic, the group and the dead-letter topic.

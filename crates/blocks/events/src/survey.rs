@@ -3,8 +3,8 @@
 use crate::{
     dead_letter::{NAMESPACE, Notes},
     tables::{
-        ATTEMPTS, Attempts, CLAIMS, CURSORS, Claim, GROUPS, Group, LATER, Message, OUTGOING,
-        PARTITION, STORED_MESSAGES, TALLIES, TOPICS, TRIMS, TopicKeys, id,
+        ATTEMPTS, Attempts, CLAIMS, CURSORS, Claim, Cursor, GROUPS, Group, LATER, Message,
+        OUTGOING, PARTITION, STORED_MESSAGES, TALLIES, TOPICS, TRIMS, TopicKeys, id, stamped,
     },
 };
 use outrigger_kernel::{BoxFuture, Wall};
@@ -129,29 +129,62 @@ impl Registered {
                 }
             }
             lag.oldest = lag.waiting_since;
-            let mut failed =
-                Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name)).limit(FAILED_MAX);
-            while let Some(Row { key: (.., stamp), value, .. }) = failed.next().await? {
-                let is_due = value.not_before_ms <= now.0;
-                lag.events += 1;
-                lag.due += u64::from(is_due);
-                // A redriven event has not failed yet, and may have been put off on purpose.
-                let redriven_since =
-                    is_due.then_some(Wall(value.not_before_ms)).filter(|_| value.failed == 0);
-                let failed_since = (value.failed > 0).then_some(Wall(value.first_failed_ms));
-                lag.waiting_since = lag.waiting_since.into_iter().chain(redriven_since).min();
-                lag.oldest = lag.oldest.into_iter().chain(redriven_since).chain(failed_since).min();
-                if value.failed >= FAILURES_MIN && lag.failing.len() < FAILING_MAX {
-                    lag.failing.push((id(stamp), value));
-                }
-            }
-            // One of the unread ones may be due, and an autoscaler must not stop the last instance then.
-            lag.due += u64::from(failed.has_more());
+            lag.add_parked(snapshot, &name, &cursor, now).await?;
             if self.record.paused {
                 lag.due = 0;
             }
             Ok(lag)
         })
+    }
+}
+
+impl Lag {
+    /// Adds the parked messages of the group `name`.
+    async fn add_parked(
+        &mut self,
+        snapshot: &dyn Snapshot,
+        name: &(String, String, u32, String),
+        cursor: &Cursor,
+        now: Wall,
+    ) -> Result<(), StoreFault> {
+        let mut parked = Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(name)).limit(FAILED_MAX);
+        let mut unread_spilled = cursor.spilled;
+        let mut read_to = Stamp::default();
+        while let Some(Row { key: (.., stamp), value, .. }) = parked.next().await? {
+            unread_spilled = unread_spilled.saturating_sub(value.is_spilled().into());
+            read_to = stamp;
+            self.add_attempts(stamp, value, now);
+        }
+        if !parked.has_more() {
+            return Ok(());
+        }
+        self.events += unread_spilled;
+        // One of the unread ones may be due, and an autoscaler must not stop the last instance then.
+        self.due += unread_spilled.max(1);
+        let prefix = ATTEMPTS.start_with(name);
+        for stamp in
+            cursor.failing.iter().copied().map(Stamp::from).filter(|stamp| *stamp > read_to)
+        {
+            if let Some(value) = snapshot.get(&stamped(&prefix, stamp)).await? {
+                self.add_attempts(stamp, ATTEMPTS.decode(value.bytes)?, now);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_attempts(&mut self, stamp: Stamp, attempts: Attempts, now: Wall) {
+        let is_due = attempts.not_before_ms <= now.0;
+        self.events += 1;
+        self.due += u64::from(is_due);
+        // A redriven or spilled event has not failed yet. The former may have been put off on purpose.
+        let waiting_since =
+            (is_due && attempts.failed == 0).then_some(Wall(attempts.not_before_ms));
+        let failed_since = (attempts.failed > 0).then_some(Wall(attempts.first_failed_ms));
+        self.waiting_since = self.waiting_since.into_iter().chain(waiting_since).min();
+        self.oldest = self.oldest.into_iter().chain(waiting_since).chain(failed_since).min();
+        if attempts.failed >= FAILURES_MIN && self.failing.len() < FAILING_MAX {
+            self.failing.push((id(stamp), attempts));
+        }
     }
 }
 

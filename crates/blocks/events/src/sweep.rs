@@ -14,6 +14,7 @@ use crate::{
     compaction,
     dead_letter::Notes,
     error::StoreError,
+    relay::REFUSED,
     tables::{
         CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally,
         TopicKeys, Trim, full_size, stamp_of,
@@ -152,8 +153,8 @@ struct Retained {
     without_groups: Wall,
     /// It keeps the dead letters of these groups from after these times, and all of other groups.
     dead_letters: Vec<(String, Wall)>,
-    /// Whether its dead letters are copies of those in another system. Handling them there removes no copy, so these get no
-    /// more time than other messages.
+    /// Whether its dead letters are copies of those in another system. Handling them there removes no copy, so by default
+    /// these get no more time than other messages.
     has_copies: bool,
     /// A topic with groups keeps the handled messages that are within any of these.
     handled: BTreeSet<Limits>,
@@ -162,15 +163,21 @@ struct Retained {
 }
 
 impl Retained {
+    /// The limit that an app has set for the dead letters of `group`. The copies of a broker all belong to one app.
+    fn cutoff_for(&self, group: &str) -> Option<Wall> {
+        let limits = self.dead_letters.iter().filter(|(own, _)| self.has_copies || own == group);
+        limits.map(|(_, cutoff)| *cutoff).min()
+    }
+
     /// Whether a topic without groups keeps the stored message `value`. An undecodable one is not kept.
     fn keeps_unread(&self, value: &Bytes) -> bool {
         let Ok(mut message) = Message::decode_record(value.clone()) else { return false };
         let cutoff = match Notes::take(&mut message.metadata) {
-            Some(notes) if !self.has_copies => {
-                let limits = self.dead_letters.iter().filter(|(group, _)| *group == notes.group);
-                limits.map(|(_, cutoff)| *cutoff).min()
+            Some(notes) if !self.has_copies || notes.cause == REFUSED => {
+                self.cutoff_for(&notes.group)
             }
-            _ => Some(self.without_groups),
+            Some(notes) => self.cutoff_for(&notes.group).or(Some(self.without_groups)),
+            None => Some(self.without_groups),
         };
         cutoff.is_none_or(|cutoff| message.published_at_ms > cutoff.0)
     }

@@ -23,6 +23,7 @@
 //! | `0x0211` | broker, app | [`Retention`]: what the app wants topics to keep; expires |
 //! | `0x0212` | broker, topic, partition, group | [`Members`]: the processes that subscribe at the group's dispatcher |
 //! | `0x0213` | broker, topic | [`Topic`]: none of its messages is deleted; see `kept.rs` |
+//! | `0x0214` | broker, group | [`TemporaryGroup`]: the group ends with a process; see `groups.rs` |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
@@ -36,7 +37,7 @@
 use crate::message::NewMessage;
 use bytes::Bytes;
 use outrigger_kernel::{Wall, logical::HybridStamp};
-use outrigger_keyspace::{Corrupt, KeyRange, Record, Stamp, Table};
+use outrigger_keyspace::{Corrupt, KeyRange, Record, Stamp, Table, Write};
 use prost::encoding;
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -62,6 +63,7 @@ pub(crate) const OUTGOING: Table<(String, String, u64, Stamp), Message> = Table:
 pub(crate) const RELAY_QUEUES: Table<(String, String, String), RelayQueue> = Table::new(0x0210);
 pub(crate) const RETENTIONS: Table<(String, String), Retention> = Table::new(0x0211);
 pub(crate) const KEPT_TOPICS: Table<(String, String), Topic> = Table::new(0x0213);
+pub(crate) const TEMPORARY_GROUPS: Table<(String, String), TemporaryGroup> = Table::new(0x0214);
 
 const MEMBERS: Table<(String, String, u32, String), Members> = Table::new(0x0212);
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
@@ -74,6 +76,13 @@ pub(crate) const PARTITION: u32 = 0;
 pub(crate) struct RelayQueue {
     #[prost(string, tag = "1")]
     pub(crate) topic: String,
+}
+
+/// The process with which a group ends.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct TemporaryGroup {
+    #[prost(string, tag = "1")]
+    pub(crate) process: String,
 }
 
 /// The stored form of [`KeepHandled`](crate::KeepHandled).
@@ -137,6 +146,8 @@ pub(crate) struct TopicKeys {
     pub(crate) trim: Bytes,
     pub(crate) groups: KeyRange,
     pub(crate) urgent: Bytes,
+    /// Its row in [`KEPT_TOPICS`].
+    pub(crate) kept: Bytes,
 }
 
 impl TopicKeys {
@@ -151,6 +162,7 @@ impl TopicKeys {
             trim: TRIMS.key(&partition),
             groups: GROUPS.range(&pair),
             urgent: URGENT.start_with(&partition),
+            kept: KEPT_TOPICS.key(&pair),
         }
     }
 
@@ -213,6 +225,18 @@ impl GroupKeys {
             notices: NOTICES.start_with(&whole),
         }
     }
+
+    /// The writes that park the stored `message`.
+    pub(crate) fn park(&self, stamp: Stamp, attempts: &Attempts, message: Bytes) -> [Write; 2] {
+        [(&self.attempts, attempts.encode_record()), (&self.parked, message)].map(
+            |(prefix, value)| Write::Put { key: stamped(prefix, stamp), value, expires_at: None },
+        )
+    }
+
+    /// The writes that delete a parked message.
+    pub(crate) fn unpark(&self, stamp: Stamp) -> [Write; 2] {
+        [&self.attempts, &self.parked].map(|prefix| Write::Delete { key: stamped(prefix, stamp) })
+    }
 }
 
 /// The prefix of the queue of one ordering key in [`OUTGOING`]. An external broker's keys may be too long for ours.
@@ -247,7 +271,10 @@ pub(crate) fn stamp_of(key: &[u8]) -> Result<Stamp, Corrupt> {
 /// The public id of a message.
 #[must_use]
 pub fn id(stamp: Stamp) -> String {
-    format!("{:016x}{:04x}", stamp.revision, stamp.index)
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    // `format!` is several times as slow, and every delivery has an id.
+    let nibbles = stamp.to_bytes().into_iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    nibbles.map(|nibble| char::from(DIGITS[usize::from(nibble)])).collect()
 }
 
 /// The stamp of the message with this id.
@@ -472,6 +499,12 @@ pub(crate) struct Cursor {
     /// How many messages are settled, including those deleted before the group was registered.
     #[prost(uint64, tag = "3")]
     pub(crate) settled: u64,
+    /// For reports, which cannot read all parked messages: how many of those are spilled.
+    #[prost(uint64, tag = "4")]
+    pub(crate) spilled: u64,
+    /// For reports, if any are spilled: the first of those that have failed.
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) failing: Vec<StoredStamp>,
 }
 
 /// An inclusive range of stamps.
@@ -575,6 +608,13 @@ pub(crate) struct Attempts {
     pub(crate) key: String,
 }
 
+impl Attempts {
+    /// Whether its message is parked only because it waits for another of its key; see `ledger/spill.rs`.
+    pub(crate) fn is_spilled(&self) -> bool {
+        self.failed == 0 && !self.key.is_empty()
+    }
+}
+
 /// Marks that the commit which wrote this record published a message with this id.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Published {
@@ -655,100 +695,4 @@ impl From<StoredStamp> for Stamp {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{
-        ATTEMPTS, Cursor, GroupKeys, MESSAGES, Message, TopicKeys, is_urgent, key_of, stamp_of,
-        stamped,
-    };
-    use bytes::Bytes;
-    use outrigger_keyspace::{Record, Stamp};
-    use proptest::prelude::*;
-    use std::collections::BTreeMap;
-
-    #[test]
-    fn decoding_shares_the_bytes() {
-        let message = Message {
-            data: Bytes::from(vec![7; 1_000]),
-            content_type: "application/json".to_owned(),
-            metadata: BTreeMap::from([("k".to_owned(), "v".to_owned())]),
-            expires_at_ms: Some(5),
-            published_at_ms: 4,
-            published_count: 9,
-            key: "k".to_owned(),
-            removes: true,
-            urgent: true,
-            blob: None,
-            redriven: true,
-        };
-        assert_eq!(key_of(&message.encode_record()), Some("k"));
-        assert!(is_urgent(&message.encode_record()));
-        let stored = message.encode_record();
-        let decoded = Message::decode_record(stored.clone()).unwrap();
-        assert_eq!(decoded, message);
-        assert!(stored.as_ptr_range().contains(&decoded.data.as_ptr()));
-    }
-
-    #[test]
-    fn stored_forms_are_stable() {
-        let message = Message {
-            data: Bytes::from("hi"),
-            content_type: "t".to_owned(),
-            metadata: BTreeMap::from([("a".to_owned(), "b".to_owned())]),
-            expires_at_ms: None,
-            published_at_ms: 3,
-            published_count: 0,
-            key: String::new(),
-            removes: false,
-            urgent: false,
-            blob: None,
-            redriven: false,
-        };
-        assert_eq!(key_of(&message.encode_record()), None);
-        assert!(!is_urgent(&message.encode_record()));
-        assert_eq!(
-            &message.encode_record()[..],
-            b"\x0a\x02hi\x12\x01t\x1a\x06\x0a\x01a\x12\x01b\x28\x03"
-        );
-        let cursor = Cursor {
-            floor: Stamp { revision: 7, index: 1 }.into(),
-            runs: vec![1, 0, 0, 2],
-            settled: 9,
-        };
-        assert_eq!(
-            &cursor.encode_record()[..],
-            b"\x0a\x04\x08\x07\x10\x01\x12\x04\x01\x00\x00\x02\x18\x09"
-        );
-        assert!(Message::decode_record(Bytes::from_static(b"\x0a\x09hi")).is_err());
-    }
-
-    fn stamps() -> impl Strategy<Value = Stamp> {
-        (0..4_u64, 0..3_u16).prop_map(|(revision, index)| Stamp { revision, index })
-    }
-
-    proptest! {
-        #[test]
-        fn precomputed_keys_equal_the_table_keys(broker: String, topic: String, group: String, stamp in stamps()) {
-            let of_topic = TopicKeys::new(&broker, &topic);
-            let key = stamped(&of_topic.messages, stamp);
-            prop_assert_eq!(&key, &MESSAGES.key(&(broker.clone(), topic.clone(), 0, stamp)));
-            prop_assert_eq!(stamp_of(&key).unwrap(), stamp);
-            let of_group = GroupKeys::new(&broker, &topic, &group);
-            let key = stamped(&of_group.attempts, stamp);
-            prop_assert_eq!(&key, &ATTEMPTS.key(&(broker.clone(), topic.clone(), 0, group.clone(), stamp)));
-            prop_assert_eq!(ATTEMPTS.decode_key(&key).unwrap(), (broker, topic, 0, group, stamp));
-        }
-
-        #[test]
-        fn between_excludes_both_ends(after in stamps(), stamp in stamps(), before in proptest::option::of(stamps())) {
-            let keys = TopicKeys::new("b", "t");
-            let inside = stamp > after && before.is_none_or(|before| stamp < before);
-            prop_assert_eq!(keys.between(after, before).contains(&stamped(&keys.messages, stamp)), inside);
-        }
-
-        #[test]
-        fn topics_do_not_overlap(one in "[a\0]{0,3}", other in "[a\0]{0,3}", stamp in stamps()) {
-            let key = stamped(&TopicKeys::new("b", &one).messages, stamp);
-            prop_assert_eq!(TopicKeys::new("b", &other).all().contains(&key), one == other);
-        }
-    }
-}
+mod tests;

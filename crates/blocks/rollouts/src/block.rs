@@ -6,6 +6,7 @@ use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Block, Description, FromStore, Host,
+    calls::presence::StandbyKnown,
     problems::{Apps, ListedProblem, Severity},
     storage_name,
 };
@@ -38,6 +39,7 @@ impl Block for RolloutsBlock {
 
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Rollouts(space.clone()));
+        host.part().get_or_init(StandbyKnown::default);
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
@@ -50,6 +52,7 @@ impl Block for RolloutsBlock {
             };
             let follower = Follower::new(host, rollouts.clone());
             drop(rollouts.0.unless_away(FIRST_READ, follower.read()).await);
+            host.part().get_or_init(StandbyKnown::default).0.cancel();
             drop(host.world.spawn(
                 "rollouts",
                 Box::pin(async move { _ = stop.run_until_cancelled(follower.run()).await }),

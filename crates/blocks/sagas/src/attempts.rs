@@ -13,7 +13,7 @@ use outrigger_resources::{
     json::Json,
     saga::{Action, Retries, Target, Template},
 };
-use outrigger_work::planted::Bug;
+use outrigger_work::{Pauses, planted::Bug};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -87,9 +87,7 @@ impl Tally {
         }
         let first = retry.initial_interval.unwrap_or(INTERVALS.0);
         let longest = retry.max_interval.unwrap_or(INTERVALS.1.max(first));
-        let pause_us = in_micros(
-            first.saturating_mul(1 << self.failures.saturating_sub(1).min(30)).min(longest),
-        );
+        let pause_us = in_micros(Pauses::new(first, longest).after(self.failures));
         // The jitter: sagas that have failed together are not retried together.
         pause_us + at_us.wrapping_mul(7_919) % (pause_us / 8 + 1)
     }

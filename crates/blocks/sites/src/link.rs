@@ -7,6 +7,9 @@ use crate::{
 };
 use tokio::sync::mpsc;
 
+/// Marks the reason of a [`SiteError::Link`] as that of the other site.
+pub(crate) const ENDED_BY_PEER: &str = "the peer says";
+
 /// The version of these messages.
 const PROTOCOL: u32 = 1;
 
@@ -116,7 +119,7 @@ impl Link {
             .ok_or_else(|| SiteError::link("the connection has ended"))?
             .body
         {
-            Some(Body::End(why)) => Err(SiteError::Link(format!("the peer says: {why:.500}"))),
+            Some(Body::End(why)) => Err(SiteError::Link(format!("{ENDED_BY_PEER}: {why:.500}"))),
             body => body.ok_or_else(unexpected),
         }
     }

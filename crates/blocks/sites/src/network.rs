@@ -191,7 +191,7 @@ async fn over<F: Future<Output = SiteError>>(
     };
     // What has arrived may say why.
     match within(world, Deadline::after(world, RETRY), using).await {
-        Ok(SiteError::Link(why)) if why.starts_with("the peer says") => why,
+        Ok(SiteError::Link(why)) if why.starts_with(crate::link::ENDED_BY_PEER) => why,
         _ => explained(&reading),
     }
 }

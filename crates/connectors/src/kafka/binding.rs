@@ -12,6 +12,7 @@ use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, R
 use outrigger_events::{NewMessage, PublishError, Reader, Received, dead_letter::REDRIVE_GROUP};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
+use outrigger_work::Pauses;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -211,38 +212,62 @@ impl Topics {
     /// Delivers a message and settles it, unless its partition is revoked or the reader is `ending` first.
     async fn handle(
         &self,
-        message: Received,
+        mut message: Received,
         reader: &dyn Reader,
         handler: &dyn Handler,
         ending: &CancellationToken,
     ) -> Result<(), String> {
-        let (component, receipt) = (&*self.cluster.context.component, message.receipt);
-        let mut event = Event { data: message.data, metadata: message.metadata };
-        let is_for_others = event.metadata.remove(REDRIVE_GROUP).is_some_and(|it| it != self.group);
-        let mut wait = self.retry_delay.unwrap_or(RETRY_DELAY);
+        let world = &*self.cluster.context.world;
+        let receipt = message.receipt;
+        let is_for_others =
+            message.metadata.remove(REDRIVE_GROUP).is_some_and(|it| it != self.group);
+        let first_pause = self.retry_delay.unwrap_or(RETRY_DELAY);
+        let mut pauses = Pauses::new(first_pause, RETRY_DELAY_MAX.max(first_pause));
         loop {
             let ready = ending.run_until_cancelled(handler.until_ready()).await;
             if ready.is_none() || !reader.begin(receipt) {
                 return Ok(());
             }
-            if is_for_others {
-                break;
-            } else if let Some(why) = &message.damage {
-                tracing::warn!(component, id = message.id, why, "a message is skipped");
-                break;
-            }
-            match handler.offer(event.clone()).await {
-                Some(Err(why)) if self.retry_delay.is_some() => {
-                    tracing::debug!(component, why, "a message is redelivered to the app");
-                }
-                // Only a message that the app has received may be skipped.
-                Some(_) => break,
-                None => {}
+            if is_for_others || self.attempt(&message, handler, pauses.failures() == 0).await {
+                return reader.settle(vec![receipt]).await;
             }
             reader.put_off(receipt);
-            ending.run_until_cancelled(self.cluster.context.world.sleep(wait)).await;
-            wait = (wait * 2).min(RETRY_DELAY_MAX);
+            ending.run_until_cancelled(world.sleep(pauses.fail())).await;
+            self.decode_again(&mut message).await;
         }
-        reader.settle(vec![receipt]).await
+    }
+
+    /// Gives `message` to the app, if it could be decoded. Returns whether the binding is done with it.
+    async fn attempt(&self, message: &Received, handler: &dyn Handler, is_first: bool) -> bool {
+        let component = &*self.cluster.context.component;
+        let may_skip = self.retry_delay.is_none();
+        let Some(why) = &message.damage else {
+            let event = Event { data: message.data.clone(), metadata: message.metadata.clone() };
+            // Only a message that the app has received may be skipped.
+            return handler.offer(event).await.is_some_and(|handled| handled.is_ok() || may_skip);
+        };
+        if may_skip {
+            tracing::warn!(component, id = message.id, why, "a message is skipped");
+            return true;
+        }
+        let stall = format!(
+            "the record {} holds up its partition: {why}; register its schema, or move the group past it",
+            message.id
+        );
+        if is_first {
+            tracing::error!(component, "{stall}");
+        }
+        handler.report_stall(&stall);
+        false
+    }
+
+    /// Tries again to decode a damaged message: the registry may have learnt of its schema since.
+    async fn decode_again(&self, message: &mut Received) {
+        if let Some(registry) = &self.registry
+            && message.damage.take().is_some()
+            && let Err(why) = Box::pin(registry.decode(message)).await
+        {
+            message.damage = Some(why);
+        }
     }
 }

@@ -92,6 +92,11 @@ impl std::fmt::Debug for KafkaBroker {
 }
 
 impl ExternalBroker for KafkaBroker {
+    fn is_storing_first_position(&self) -> bool {
+        let mut histories = self.cluster.histories.iter();
+        histories.any(|(_, it)| !it.ends.is_empty() && !it.has_begun && it.failure.is_none())
+    }
+
     fn publish<'a>(
         &'a self,
         topic: &'a str,

@@ -64,9 +64,9 @@ const PUBSUB: &[MetadataKey] = &[
         "keepHandled keepHandledCount keepHandledSize",
         "how much a topic keeps of what every group has handled",
     ),
-    embedded(
+    used(
         "keepDeadLetters",
-        "how long dead letters stay that nobody subscribes to; for ever by default",
+        "how long dead letters stay that nobody subscribes to, by default for ever; with another system's broker their copies, by default for seven days",
     ),
     embedded("streams", "topics that hold event streams, and keep their events for ever"),
     embedded("keepNewest", "topics that keep the newest event of each key"),

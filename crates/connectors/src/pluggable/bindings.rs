@@ -11,15 +11,15 @@ use outrigger_proto::components::v1::{
     self as pb, input_binding_client::InputBindingClient,
     output_binding_client::OutputBindingClient,
 };
+use outrigger_work::Pauses;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tonic::Status;
 
 /// Maximum number of events that the app handles concurrently.
 const EVENTS_MAX: usize = 64;
-/// First delay before the event stream is opened again; it doubles up to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The backoff before the event stream is opened again.
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// A binding behind a socket.
 struct PluggableBinding(Arc<Link>);
@@ -67,19 +67,20 @@ impl Output for PluggableBinding {
 impl Input for PluggableBinding {
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String> {
         Box::pin(async move {
-            let mut backoff = BACKOFF_MIN;
+            let mut pauses = PAUSES;
             loop {
                 let mut handled = false;
                 let why = self.read(&*handler, &mut handled).await;
-                backoff = if handled { BACKOFF_MIN } else { (backoff * 2).min(BACKOFF_MAX) };
                 tracing::warn!(
                     "the events of the binding {} cannot be read: {why}",
                     self.0.component()
                 );
-                if !handled {
+                if handled {
+                    pauses.reset();
+                } else {
                     handler.report_stall(&why);
                 }
-                self.0.world().sleep(backoff).await;
+                self.0.world().sleep(pauses.fail()).await;
             }
         })
     }

@@ -12,7 +12,7 @@
 
 use super::{
     cancel::Abandoned,
-    fault::{PostgresFault, READ_ONLY},
+    fault::{PostgresFault, read_only},
     hosts::InTurn,
     lease::Lease,
     target::PostgresTarget,
@@ -167,7 +167,7 @@ impl PostgresClient {
         if is_read_only.map_err(|fault| fault.to_string())? && self.0.writes.load(Ordering::Relaxed)
         {
             self.found_read_only();
-            return Err(PostgresFault::timeout(&self.0.target, READ_ONLY, false).to_string());
+            return Err(PostgresFault::timeout(&self.0.target, &read_only(), false).to_string());
         }
         Ok(())
     }

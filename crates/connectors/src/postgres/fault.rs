@@ -1,6 +1,7 @@
 //! PostgreSQL errors as messages with cause and remedy.
 
 use super::target::PostgresTarget;
+use outrigger_kernel::markers::READ_ONLY_REPLICA;
 use outrigger_keyspace::StoreFault;
 use std::{error::Error as _, io};
 use tokio_postgres::{
@@ -9,8 +10,11 @@ use tokio_postgres::{
 };
 
 /// Cause and remedy for a server that refuses writes.
-pub(super) const READ_ONLY: &str =
-    "is a read-only replica: name the primary, or all servers with target_session_attrs=read-write";
+pub(super) fn read_only() -> String {
+    format!(
+        "is a {READ_ONLY_REPLICA}: name the primary, or all servers with target_session_attrs=read-write"
+    )
+}
 
 /// A statement that failed. Its text names the server, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -135,7 +139,7 @@ fn describe(target: &PostgresTarget, error: &Error) -> String {
                 outrigger_state::DENIED
             )
         }
-        code if *code == SqlState::READ_ONLY_SQL_TRANSACTION => READ_ONLY.to_owned(),
+        code if *code == SqlState::READ_ONLY_SQL_TRANSACTION => read_only(),
         code if *code == SqlState::DISK_FULL => {
             format!("has no room left on its disk: {text}; free space there")
         }

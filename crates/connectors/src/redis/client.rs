@@ -23,6 +23,7 @@ use arc_swap::ArcSwapOption;
 use futures_util::future::try_join_all;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
 use outrigger_resources::{Issue, Settings};
+use outrigger_work::Pauses;
 use redis::{
     AsyncConnectionConfig, Cmd, ErrorKind, FromRedisValue, Pipeline, PushInfo, PushKind,
     RedisError, RedisResult, Script, ScriptInvocation, Value,
@@ -395,8 +396,8 @@ impl RedisClient {
     /// Connects, and retries transient failures.
     async fn connect_with_retries(&self, number: u64) -> Result<Connected, RedisFault> {
         let RedisClientInner { target, context, .. } = &*self.0;
-        let mut delay = target.backoff.0;
-        let (mut retries, due) = (0, self.due());
+        let mut pauses = Pauses::new(target.backoff.0, target.backoff.1);
+        let due = self.due();
         loop {
             let connecting = || self.0.connect(target.response_timeout, Some((self, number)));
             let outcome = self.connect_until(due, connecting).await;
@@ -404,15 +405,14 @@ impl RedisClient {
                 self.0.sentinels.iter().for_each(|all| all.doubt());
             }
             let is_transient = outcome.as_ref().is_err_and(RedisFault::is_transient);
+            let delay = pauses.fail();
             if !is_transient
-                || retries == target.retries
+                || pauses.failures() > target.retries
                 || due.remaining(context.world.mono()) < delay
             {
                 return outcome;
             }
-            retries += 1;
             context.world.sleep(delay).await;
-            delay = (delay * 2).min(target.backoff.1);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Redis errors as messages with cause and remedy.
 
 use super::target::{Kind, RedisTarget};
+use outrigger_kernel::markers::READ_ONLY_REPLICA;
 use outrigger_keyspace::StoreFault;
 use redis::{ErrorKind, RedisError};
 
@@ -142,7 +143,9 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
     let known = match code {
         Some("NOAUTH") => "asks for a password: set redisPassword",
         Some("READONLY") => {
-            "is a read-only replica: set redisHost to the primary, or use Sentinel (failover: true)"
+            return format!(
+                "is a {READ_ONLY_REPLICA}: set redisHost to the primary, or use Sentinel (failover: true)"
+            );
         }
         Some("CROSSSLOT") => {
             "cannot change keys of several slots together (CROSSSLOT): give them a common hash tag, such as {order-1}"

@@ -449,6 +449,11 @@ impl Builder<'_> {
         };
         let mut capabilities = match &store {
             AnyStore::External(store) => {
+                if outbox.is_some() && !store.can_list() && !store.capabilities().contains(&"ETAG")
+                {
+                    let why = "the store can neither list keys nor compare etags, so a crash would lose events; use a store with the feature ETAG";
+                    return Err(settings.unusable("outboxPublishPubsub", why).into());
+                }
                 self.start_outbox_publisher(outbox.as_mut(), name, &prefix, (store, &encryption));
                 store.capabilities().to_vec()
             }
@@ -539,7 +544,9 @@ impl Builder<'_> {
                     let name = format!("{}/{name}", self.app.id);
                     broker = broker.with_store_in(space, self.namespace(), &name);
                 }
-                (broker.or_same(self.node.broker(Some(&self.app.id), name)), in_flight)
+                let broker = broker.or_same(self.node.broker(Some(&self.app.id), name));
+                self.keep_copies(&broker, settings)?;
+                (broker, in_flight)
             }
             _ => (self.embedded_broker(backend, component, settings, group)?.into(), in_flight),
         };

@@ -3,8 +3,8 @@
 use super::{Builder, backend::Backend};
 use outrigger_command::failure::Failure;
 use outrigger_connectors::claim_check;
-use outrigger_events::{Broker, ClaimCheck, KeepHandled};
-use outrigger_resources::{Component, Issue, Settings, spellings};
+use outrigger_events::{AnyBroker, Broker, ClaimCheck, KeepHandled};
+use outrigger_resources::{Component, Issue, Settings, ValueSource, spellings};
 use outrigger_server::storage_name;
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -14,6 +14,8 @@ pub(crate) struct BrokerChange {
     /// The app's storage name.
     app: String,
     group: String,
+    /// Whether the group has a new name at each start.
+    is_temporary: bool,
     handled: KeepHandled,
     dead_letters: Option<Duration>,
     claim_check: Option<ClaimCheck>,
@@ -23,6 +25,7 @@ impl BrokerChange {
     pub(crate) fn apply(self) {
         self.broker.keep_handled_for(&self.app, self.handled);
         self.broker.keep_dead_letters_for(&self.app, &self.group, self.dead_letters);
+        self.broker.set_temporary_group(&self.app, self.is_temporary.then_some(&self.group));
         self.broker.set_claim_check_for(&self.app, self.claim_check);
     }
 }
@@ -44,6 +47,7 @@ impl Builder<'_> {
             broker: Arc::clone(&broker),
             app: storage_name(&self.app.namespace, &self.app.id),
             group: group.to_owned(),
+            is_temporary: component.entry("consumerID").is_some_and(|entry| matches!(&entry.value, ValueSource::Literal(text) if text.contains("{uuid}"))),
             handled: handled_retention(settings)?,
             dead_letters: dead_letter_retention(settings)?,
             claim_check: claim_check::open(settings, base, &context)?,
@@ -55,6 +59,30 @@ impl Builder<'_> {
             change.apply();
         }
         Ok(broker)
+    }
+
+    /// Gives `keepDeadLetters` to the copies that the store keeps of the dead letters of another system's `broker`.
+    pub(super) fn keep_copies(
+        &mut self,
+        broker: &AnyBroker,
+        settings: &Settings<'_>,
+    ) -> Result<(), Failure> {
+        let Some(copies) = broker.dead_letter_store() else { return Ok(()) };
+        let change = BrokerChange {
+            broker: Arc::clone(copies),
+            app: storage_name(&self.app.namespace, &self.app.id),
+            group: String::new(),
+            is_temporary: false,
+            handled: KeepHandled::default(),
+            dead_letters: dead_letter_retention(settings)?,
+            claim_check: None,
+        };
+        if self.previous.is_some() {
+            self.broker_changes.push(change);
+        } else {
+            change.apply();
+        }
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ use super::{
     source::{Source, credentials_of_app},
 };
 use outrigger_identity::{Authority, AuthorityError, Enrolled, Enrolments, Workload};
+use outrigger_work::Pauses;
 use std::{path::Path, sync::Arc, time::Duration};
 
 /// Interval between maintenance runs of the local authority's roots.
@@ -17,7 +18,7 @@ const FILES_EVERY: Duration = Duration::from_secs(5);
 /// The shortest time between two renewals.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Initial and maximum backoff after a failed renewal.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5 * 60));
+const BACKOFF: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(5 * 60));
 
 impl Identities {
     /// Renews every certificate until shutdown.
@@ -75,7 +76,7 @@ impl Identities {
     async fn renew_locally(&self, authority: &Authority, workload: &Workload) {
         let mut watch = authority.watch();
         let mut roots = roots_of(authority).await;
-        let mut pause = BACKOFF.0;
+        let mut pauses = BACKOFF;
         loop {
             let due = self.until_due(workload);
             tokio::select! {
@@ -93,11 +94,11 @@ impl Identities {
                 let issued = authority.issue(identity.namespace(), identity.app_id()).await;
                 let replaced = issued.and_then(|new| Ok(workload.replace(new)?));
                 let Err(error) = replaced else {
-                    pause = BACKOFF.0;
+                    pauses.reset();
                     log_certificate(workload);
                     break;
                 };
-                self.log_and_back_off(workload, &error, &mut pause).await;
+                self.log_and_back_off(workload, &error, &mut pauses).await;
             }
         }
     }
@@ -110,7 +111,8 @@ impl Identities {
         enrolments: &Enrolments,
         workload: &Arc<Workload>,
     ) {
-        let (mut pause, mut due) = (BACKOFF.0, RENEWAL_INTERVAL_MIN);
+        let mut pauses = BACKOFF;
+        let mut due = RENEWAL_INTERVAL_MIN;
         loop {
             self.world.sleep(due).await;
             loop {
@@ -129,7 +131,7 @@ impl Identities {
                 });
                 match replaced {
                     Ok(credentials) => {
-                        pause = BACKOFF.0;
+                        pauses.reset();
                         let enrolled = Enrolled { authority: address(at), credentials };
                         if let Err(error) = enrolments.put(&enrolled).await {
                             tracing::warn!(
@@ -141,7 +143,7 @@ impl Identities {
                         due = self.until_due(workload);
                         break;
                     }
-                    Err(error) => self.log_and_back_off(workload, &error, &mut pause).await,
+                    Err(error) => self.log_and_back_off(workload, &error, &mut pauses).await,
                 }
             }
         }
@@ -151,14 +153,12 @@ impl Identities {
         &self,
         workload: &Workload,
         error: &(dyn std::fmt::Display + Sync),
-        pause: &mut Duration,
+        pauses: &mut Pauses,
     ) {
         let left = workload.expires().since(self.world.wall()).as_secs();
         let app = workload.identity();
         tracing::warn!(%error, "the certificate of {app}, which expires in {left} s, was not renewed");
-        let jitter = u32::try_from(self.world.random() % 500).unwrap_or(0);
-        self.world.sleep(*pause + *pause * jitter / 1_000).await;
-        *pause = (*pause * 2).min(BACKOFF.1);
+        pauses.wait(&*self.world).await;
     }
 
     /// Reloads the certificate of `workload` when its files change.

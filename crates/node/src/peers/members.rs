@@ -14,6 +14,7 @@ use outrigger_coordination::{RegisteredProcess, RegistryError};
 use outrigger_engine_remote::{Change, Changes};
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_keyspace::{Space, StoreFault};
+use outrigger_work::Pauses;
 use std::{
     collections::{BTreeSet, HashMap},
     future::{pending, ready},
@@ -24,7 +25,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// Initial and maximum backoff after a registry error.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// Maximum number of sockets probed concurrently.
 const CONCURRENT_PROBES_MAX: usize = 32;
@@ -115,7 +116,7 @@ impl Members {
         let mut watch = self.registry.watch();
         let (changed, refused_sockets) =
             (Arc::clone(&self.changed), Arc::clone(&self.refused_sockets));
-        let mut pause = BACKOFF.0;
+        let mut pauses = BACKOFF;
         let mut changes = self.node.upgrade().and_then(|node| node.engines.changes());
         let mut once_more: Option<BoxFuture<'static, ()>> = None;
         // Catch up on changes between the first reconciliation and the start of the watch.
@@ -124,7 +125,7 @@ impl Members {
             let again = async {
                 match &result {
                     Ok(()) => std::future::pending().await,
-                    Err(_) => self.world.sleep(pause).await,
+                    Err(_) => pauses.wait(&*self.world).await,
                 }
             };
             tokio::select! {
@@ -142,14 +143,14 @@ impl Members {
                     }
                 }
                 () = finished(&mut once_more) => self.probe_all = true,
-                () = again => pause = (pause * 2).min(BACKOFF.1),
+                () = again => {}
             }
             result = tokio::select! {
                 () = stop.cancelled() => return,
                 result = self.reconcile() => result,
             };
             match &result {
-                Ok(()) => pause = BACKOFF.0,
+                Ok(()) => pauses.reset(),
                 Err(error) => tracing::debug!(%error, "the registry could not be read or written"),
             }
         }

@@ -30,12 +30,23 @@ pub(super) struct Reader<'r> {
     pub(super) undone: Option<String>,
 }
 
+/// The annotation that stands for `history: true` of a trigger. A new field of [`Trigger`] would break programs that build one.
+fn history_note(index: usize) -> String {
+    format!("outrigger.dev/history-of-trigger-{index}")
+}
+
 impl WorkflowResource {
+    /// Whether the trigger with this index, when it is new, also gets the events that its topic has kept.
+    #[must_use]
+    pub fn reads_history(&self, index: usize) -> bool {
+        self.head.annotations.contains_key(&history_note(index))
+    }
+
     /// Reads the document of a saga, or else of a workflow in code.
     pub(crate) fn read(
         report: &mut Report,
         fields: &mut Fields<'_>,
-        head: Head,
+        mut head: Head,
         is_saga: bool,
     ) -> Option<Self> {
         head.require_name(report, fields);
@@ -46,7 +57,10 @@ impl WorkflowResource {
         let mut reader = Reader { report, names: Vec::new(), visible: Vec::new(), undone: None };
         let saga = is_saga.then(|| reader.definition(&mut spec));
         let mut triggers = Vec::new();
-        for fields in spec.objects(reader.report, "triggers").unwrap_or_default() {
+        for mut fields in spec.objects(reader.report, "triggers").unwrap_or_default() {
+            if !fields.has("schedule") && fields.switch(reader.report, "history") == Some(true) {
+                head.annotations.insert(history_note(triggers.len()), String::new());
+            }
             triggers.push(reader.trigger(fields, &triggers));
         }
         if !triggers.is_empty() && head.scopes.is_empty() {

@@ -88,6 +88,17 @@ impl Presence {
     }
 }
 
+/// Waits until nothing listens at the app's port. The next process there may be another version.
+pub async fn until_closed(channel: &AppChannel, world: &dyn outrigger_kernel::World) {
+    const INTERVAL: Duration = Duration::from_secs(1);
+    loop {
+        world.sleep(INTERVAL).await;
+        if channel.refuses_connections().await {
+            return;
+        }
+    }
+}
+
 /// Waits until the app's health is `wanted`. Without a health check it is always healthy.
 pub async fn until_health(health: &HealthWatch, wanted: Health) {
     let is_reached = match health.clone() {
@@ -97,6 +108,18 @@ pub async fn until_health(health: &HealthWatch, wanted: Health) {
     if !is_reached {
         pending().await
     }
+}
+
+/// A part of a host that has rollouts. It is cancelled once they have been read for the first time, or that has failed.
+#[derive(Debug, Default)]
+pub struct StandbyKnown(pub CancellationToken);
+
+/// Whether the app is on [standby](crate::HostState::standby), for work that begins before the app listens.
+pub async fn standby(host: &Host) -> watch::Receiver<bool> {
+    if let Some(StandbyKnown(known)) = host.part().get() {
+        known.cancelled().await;
+    }
+    host.standby.subscribe()
 }
 
 /// Whether the app received nothing of the call, and a retry may help.

@@ -46,7 +46,7 @@ use tokio_util::task::TaskTracker;
 use tonic::{Code, metadata::MetadataMap};
 
 /// The timeout for asking the app whether it subscribes to a binding.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The route label in metrics, instead of the app's own paths.
 const ROUTE: &str = "binding";
 /// What output bindings get from a response without `data`.

@@ -13,13 +13,12 @@ use bytes::Bytes;
 use outrigger_calls::Health;
 use outrigger_events::{NewMessage, api::key_of};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World};
-use outrigger_resilience::Backoff;
 use outrigger_server::{
     Fault, HealthWatch, Host,
-    calls::presence::{Presence, until_health},
+    calls::presence::{Presence, until_closed, until_health},
     trace::Trace,
 };
-use outrigger_work::Drain;
+use outrigger_work::{Drain, Pauses};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
@@ -31,9 +30,11 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 /// How long a source has to acknowledge the last events once the app has finished them.
 const ACK_GRACE: Duration = Duration::from_millis(200);
 /// The initial and maximum backoff for asking an unresponsive app whether it subscribes.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const BACKOFF: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(5));
 /// After how many such attempts a warning is logged.
-const WARN_AT_ROUND: u32 = 8;
+const WARN_AT_ROUND: u32 = 6;
+/// When an app that has declined a binding is asked again. It may have restarted too quickly for that to be noticed.
+const ASK_AGAIN: Pauses = Pauses::new(Duration::from_secs(10), Duration::from_secs(120));
 /// What a source is told about an event that comes after the binding has stopped.
 const CLOSED: &str = "input binding is closed";
 
@@ -165,6 +166,7 @@ struct InputTask {
 impl InputTask {
     async fn run(&self) {
         let name = &self.component.name;
+        let mut declines = ASK_AGAIN;
         loop {
             tokio::select! {
                 () = until_health(&self.health, Health::Healthy) => {}
@@ -180,11 +182,18 @@ impl InputTask {
                     return;
                 }
             } else {
-                tracing::info!(
-                    scope = "dapr.runtime.processor.binding",
-                    "app has not subscribed to binding {name}."
-                );
+                if declines.failures() == 0 {
+                    tracing::info!(
+                        scope = "dapr.runtime.processor.binding",
+                        "app has not subscribed to binding {name}."
+                    );
+                }
+                let Some(channel) = self.host.upgrade().and_then(|host| host.app.clone()) else {
+                    return;
+                };
                 tokio::select! {
+                    () = until_closed(&channel, &*self.world) => {}
+                    () = declines.wait(&*self.world) => {}
                     () = until_health(&self.health, Health::Unhealthy) => {}
                     () = self.stop.cancelled() => {}
                 }
@@ -197,13 +206,12 @@ impl InputTask {
 
     /// Whether the app subscribes to the binding. Retries until the app says yes or no.
     async fn is_wanted(&self) -> bool {
-        let backoff = Backoff::exponential(BACKOFF.0, BACKOFF.1);
-        let mut round = 0_u32;
+        let mut pauses = BACKOFF;
         loop {
             let Some(host) = self.host.upgrade() else { return false };
             match subscribes(&host, &self.component).await {
                 Ok(wanted) => return wanted,
-                Err(reason) if round == WARN_AT_ROUND => {
+                Err(reason) if pauses.failures() == WARN_AT_ROUND => {
                     tracing::warn!(binding = %self.component.name, reason, "the app has not said whether it subscribes to the binding; asking again");
                 }
                 Err(reason) => {
@@ -211,8 +219,7 @@ impl InputTask {
                 }
             }
             drop(host);
-            round = round.saturating_add(1);
-            self.world.sleep(backoff.delay(round, self.world.random())).await;
+            pauses.wait(&*self.world).await;
         }
     }
 

@@ -10,7 +10,7 @@ outrigger_server::catalogue! {
     TOPIC_EMPTY = "ERR_TOPIC_NAME_EMPTY", "DAPR_PUBSUB_TOPIC_NAME_EMPTY", 404, InvalidArgument,
         "Name the topic.";
     PUBSUB_FORBIDDEN = "ERR_PUBSUB_FORBIDDEN", "DAPR_PUBSUB_FORBIDDEN", 403, PermissionDenied,
-        "Grant the topic to the app in publishingScopes, allowedTopics or protectedTopics.";
+        "Grant the topic to the app in publishingScopes, subscriptionScopes, allowedTopics or protectedTopics.";
     PUBSUB_METADATA = "ERR_PUBSUB_REQUEST_METADATA", "DAPR_PUBSUB_METADATA_DESERIALIZATION", 400, InvalidArgument,
         "Give each metadata entry a value of the expected type: true or false, a whole number, a time.";
     PUBSUB_EVENT_CREATION = "ERR_PUBSUB_CLOUD_EVENTS_SER", "DAPR_PUBSUB_CLOUD_EVENT_CREATION", 500, InvalidArgument,

@@ -25,7 +25,6 @@ use outrigger_kernel::{Deadline, World, within};
 use outrigger_proto::runtime::v1::{
     self as pb,
     subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as RequestKind,
-    subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as ResponseKind,
 };
 use outrigger_server::{
     errors::Fault,
@@ -85,7 +84,14 @@ async fn publish_all(
     Ok(Response::new(pb::BulkPublishResponse::default()))
 }
 
-type Message = pb::SubscribeTopicEventsResponseAlpha1;
+/// A `SubscribeTopicEventsResponseAlpha1` whose event is encoded already. It has one of its fields.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Message {
+    #[prost(message, optional, tag = "1")]
+    initial_response: Option<pb::SubscribeTopicEventsResponseInitialAlpha1>,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    event_message: Option<bytes::Bytes>,
+}
 
 /// The response stream.
 type ResponseStream = Pin<Box<dyn Stream<Item = Result<Message, Status>> + Send>>;
@@ -103,12 +109,16 @@ async fn subscribe(
 ) -> Answer<ResponseStream> {
     let (host, mut incoming) = (&x.host, request.into_inner());
     let (pubsub, opening) = initial(&*host.world, &mut incoming).await?;
+    // A stream that opens with the runtime must not get events before the rollouts are read.
+    drop(outrigger_server::calls::presence::standby(host).await);
     let opened = Subscriptions::of(host).open_stream(find(host, &pubsub)?, opening).await;
     let opened = opened.map_err(|why| refused(&pubsub, &why))?;
     tracing::info!(app_id = &*host.app_id, pubsub, "the app has opened a stream of events");
     let (events, verdicts) = opened;
     let by_app = Arc::<EndedByApp>::default();
-    let listening = Box::pin(listen(incoming, verdicts, Arc::clone(&by_app), x.stop.clone()));
+    let listening =
+        x.stop.clone().run_until_cancelled_owned(listen(incoming, verdicts, Arc::clone(&by_app)));
+    let listening = Box::pin(async { listening.await.unwrap_or_default() });
     let _task = host.world.spawn("event stream", listening);
     let host = Arc::clone(host);
     let failure = async move {
@@ -116,7 +126,7 @@ async fn subscribe(
             Some(refusal) => refusal.clone(),
             None if Subscriptions::of(&host).is_stopping() => None,
             None => {
-                let why = "its component has changed, or it fell too far behind";
+                let why = "its component has changed";
                 tracing::warn!(
                     app_id = &*host.app_id,
                     pubsub,
@@ -165,20 +175,14 @@ fn refused(pubsub: &str, why: &StreamRefused) -> Fault {
     Fault::new(entry, why.to_string()).about("pubsub", pubsub, true)
 }
 
-/// Receives the app's verdicts until it disconnects or the server stops. Dropping `verdicts` ends the subscription.
+/// Receives the app's verdicts until it disconnects. Dropping `verdicts` ends the subscription.
 async fn listen(
     mut incoming: Streaming<pb::SubscribeTopicEventsRequestAlpha1>,
     verdicts: Verdicts,
     ended: Arc<EndedByApp>,
-    stop: CancellationToken,
 ) {
     loop {
-        let message = tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            message = incoming.message() => message,
-        };
-        let Ok(Some(message)) = message else {
+        let Ok(Some(message)) = incoming.message().await else {
             ended.get_or_init(|| None);
             return;
         };
@@ -213,11 +217,11 @@ fn responses(
     failure: impl Future<Output = Option<Status>> + Send + 'static,
     stop: CancellationToken,
 ) -> ResponseStream {
-    let opened = ResponseKind::InitialResponse(pb::SubscribeTopicEventsResponseInitialAlpha1 {});
-    let opened = stream::once(std::future::ready(opened));
+    let initial_response = Some(pb::SubscribeTopicEventsResponseInitialAlpha1 {});
+    let opened = stream::iter([Message { initial_response, event_message: None }]);
     let all = opened
-        .chain(events.map(ResponseKind::EventMessage))
-        .map(|kind| Ok(Message { subscribe_topic_events_response_type: Some(kind) }));
+        .chain(events.map(|event| Message { initial_response: None, event_message: Some(event) }))
+        .map(Ok);
     let last = stream::once(async move { failure.await.map(Err) });
     Box::pin(all.chain(last.filter_map(std::future::ready)).take_until(stop.cancelled_owned()))
 }

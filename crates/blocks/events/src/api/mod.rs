@@ -22,7 +22,7 @@ pub mod topics;
 mod upcast;
 
 pub use deliver::attach;
-pub use deliver::{DeliveryTarget, Subscriptions};
+pub use deliver::{DeliveryTarget, HandledBy, Subscriptions, in_process, retry_policy};
 pub use event_types::EventTypes;
 pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
 pub use operation::{Topic, key_of};

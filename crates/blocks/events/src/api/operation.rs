@@ -187,16 +187,34 @@ impl<'a> Topic<'a> {
             return Err(topic.fault(&codes::PUBSUB_FORBIDDEN, message).with("topic", name));
         }
         if topic.component.streams.contains(name) != has_streams {
-            let message = if has_streams {
-                format!("{pubsub} does not list the topic {name} in its setting streams")
-            } else {
-                format!(
-                    "the topic {name} of {pubsub} holds event streams, so events are appended to one of those"
-                )
-            };
-            return Err(topic.fault(&codes::TOPIC_KIND, message).with("topic", name));
+            return Err(topic.of_other_kind(has_streams));
         }
         Ok(topic)
+    }
+
+    fn of_other_kind(&self, wants_streams: bool) -> Fault {
+        let name = &self.name;
+        let pubsub = &self.component.name;
+        let message = if wants_streams {
+            format!("{pubsub} does not list the topic {name} in its setting streams")
+        } else {
+            format!(
+                "the topic {name} of {pubsub} holds event streams, so events are appended to one of those"
+            )
+        };
+        self.fault(&codes::TOPIC_KIND, message).with("topic", name)
+    }
+
+    /// Refuses a topic to whose streams an app has appended, although this app's component does not list it.
+    async fn check_kind(&self) -> Result<(), Fault> {
+        let AnyBroker::Embedded(broker) = &self.component.broker else { return Ok(()) };
+        match broker.is_kept(&self.name).await {
+            Ok(true) if !self.component.streams.contains(&self.name) => {
+                Err(self.of_other_kind(false))
+            }
+            Ok(_) => Ok(()),
+            Err(fault) => Err(self.not_published(&fault.into())),
+        }
     }
 
     /// This topic for a request over HTTP.
@@ -253,6 +271,32 @@ impl<'a> Topic<'a> {
         })
     }
 
+    /// Publishes an event that has waited in the runtime's store: see [`AnyBroker::relay`].
+    pub fn relay<'f>(
+        &'f self,
+        event: NewMessage,
+        trace: &'f Trace,
+    ) -> BoxFuture<'f, Result<(), Fault>> {
+        Box::pin(async move {
+            let types = EventTypes::of(std::slice::from_ref(&event));
+            let messages = [self.checked(event, trace, Self::invalid_event).await?];
+            let started = self.host.world.mono();
+            let results =
+                self.component.broker.relay(&self.name, &messages, crate::StoredIn::Runtime).await;
+            let result = PublishError::of_each(results).map_err(|error| self.not_published(&error));
+            let took = self.host.world.mono().since(started);
+            self.observe(&types, trace, took, result.as_ref().err());
+            metrics::published(
+                &self.host.metrics,
+                &self.component.name,
+                &self.name,
+                result.is_ok(),
+                took,
+            );
+            result
+        })
+    }
+
     /// The events of a batch.
     fn of_batch(&self, batch: NewMessage) -> Result<Vec<NewMessage>, Fault> {
         let events: Vec<&RawValue> =
@@ -303,6 +347,7 @@ impl<'a> Topic<'a> {
         trace: &Trace,
         refused: fn(&Self, &EnvelopeError) -> Fault,
     ) -> Result<NewMessage, Fault> {
+        self.check_kind().await?;
         let mismatch = |error: Mismatch| match &error {
             Mismatch::Store(fault) => self.failed(&error).of_store(fault),
             _ => self.fault(&codes::PUBSUB_SCHEMA, error.to_string()).with("topic", &self.name),

@@ -1,22 +1,18 @@
 //! HTTP routes for pull consumers: receive events under a lease, then settle them or extend the lease.
 
 use super::{
-    deliver::retry,
+    deliver::{HandledBy, in_process, retry_policy, standby::Standby},
     messages::pull::{ExtendBody, ReceiptOutcome, ReceiveBody, ReceivedEvents, SettleBody},
-    observed::PulledTopic,
     operation::PubsubComponent,
     topics::subscribable,
 };
-use crate::{
-    AnyBroker, Puller, SubscribeError, SubscribeOptions, Verdict,
-    api::{codes, upcast::upcast},
-};
+use crate::{AnyBroker, Pulled, Puller, SubscribeError, SubscribeOptions, Verdict, api::codes};
 use futures_util::future::join_all;
 use outrigger_coordination::WAIT_MAX;
-use outrigger_kernel::Deadline;
-use outrigger_schemas::Checker;
+use outrigger_kernel::{Deadline, within};
 use outrigger_server::{
     Host,
+    calls::presence,
     errors::{Fault, malformed},
     http::{Exchange, Request, answer::Json, json::parse_object},
     routes,
@@ -74,6 +70,7 @@ struct PullSource {
     topic: String,
     group: String,
     dead_letter_topic: Option<String>,
+    may_skip: bool,
 }
 
 impl PullSource {
@@ -81,6 +78,7 @@ impl PullSource {
         self.topic == other.topic
             && self.group == other.group
             && self.dead_letter_topic == other.dead_letter_topic
+            && self.may_skip == other.may_skip
             && self.broker.is(&other.broker)
     }
 }
@@ -163,50 +161,72 @@ async fn receive(
     let lease = lease(wanted.lease_in_seconds)?;
     let source = PullSource {
         broker: component.broker.clone(),
-        topic: topic.into_owned(),
+        topic: topic.to_string(),
         group: wanted.group.unwrap_or_else(|| component.consumer_group.clone()),
         dead_letter_topic: wanted.dead_letter_topic,
+        may_skip: crate::subscription::allows_skipping(&x.metadata()),
     };
     let puller = Pullers::of(x.host).get_or_insert(source, |source| {
         let dead_letter_topic = source.dead_letter_topic.clone();
         let options = SubscribeOptions {
-            retry: retry(&component, dead_letter_topic.is_some()),
+            retry: retry_policy(&component, dead_letter_topic.is_some()),
             dead_letter_topic,
             app: component.app.clone(),
             instance_of: super::instance_of(x.host),
             ..SubscribeOptions::new(&source.topic, &source.group)
         };
-        let (metrics, world) = (x.host.metrics.clone(), Arc::clone(&x.host.world));
-        let puller = Puller::new(source.broker.clone(), options, Arc::clone(&world));
-        let (pubsub, topic) = (pubsub.into_owned(), source.topic.clone());
-        puller.set_observer(PulledTopic { pubsub, topic, metrics, world });
-        puller
+        let options = if source.may_skip { options.skipping() } else { options };
+        let steps = |leases| in_process(x.host, &component, &source.topic, leases, HandledBy::App);
+        Puller::with_steps(source.broker.clone(), options, Arc::clone(&x.host.world), steps)
     });
     let wait = wait.max(WAIT_MIN);
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));
     let receiving =
-        Pullers::of(x.host).stopping.run_until_cancelled(puller.receive(max, lease, until));
+        receive_unless_on_standby(x.host, &component.broker, &puller, max, lease, until);
+    let receiving = Pullers::of(x.host).stopping.run_until_cancelled(Box::pin(receiving));
     let is_stopping = || Pullers::of(x.host).stopping.is_cancelled();
     let Some(pulled) = receiving.await.filter(|pulled| pulled.is_ok() || !is_stopping()) else {
         x.host.world.sleep(wait.min(WAIT_STOPPING)).await;
         return Ok(Json(ReceivedEvents { events: Vec::new() }));
     };
     let pulled = pulled.map_err(|error| refused(&error))?;
-    let mut events = Vec::with_capacity(pulled.len());
-    let subject = match (Checker::of(x.host), pulled.first()) {
-        (Some(checker), Some(first)) => checker.subject(&first.delivery.topic).await.transpose(),
-        _ => None,
-    };
-    for mut pulled in pulled {
-        match subject
-            .as_ref()
-            .map_or(Ok(()), |subject| upcast(subject.as_deref(), &mut pulled.delivery))
-        {
-            Ok(()) => events.push(pulled.into()),
-            Err(verdict) => drop(puller.settle(&pulled.receipt, verdict)),
+    // A reload may have taken the topic from the app while it waited.
+    if let Err(forbidden) = subscribable(x.host, &pubsub, &topic) {
+        for one in &pulled {
+            puller.settle(&one.receipt, Verdict::Release);
+        }
+        return Err(forbidden);
+    }
+    Ok(Json(ReceivedEvents { events: pulled.into_iter().map(Into::into).collect() }))
+}
+
+async fn receive_unless_on_standby(
+    host: &Host,
+    broker: &AnyBroker,
+    puller: &Arc<Puller>,
+    max: usize,
+    lease: Duration,
+    until: Deadline,
+) -> Result<Vec<Pulled>, SubscribeError> {
+    let mut standby = Standby::at(broker, &presence::standby(host).await);
+    loop {
+        tokio::select! {
+            biased;
+            () = standby.begun() => {}
+            pulled = puller.receive(max, lease, until) => return pulled,
+        }
+        // It would keep its partitions, and what it has read ahead. The events that it has leased can still be settled.
+        let leaving = Arc::clone(puller);
+        drop(
+            host.world.spawn(
+                "events pull standby",
+                Box::pin(async move { leaving.stop(LEASE_MAX).await }),
+            ),
+        );
+        if within(&*host.world, until, standby.ended()).await.is_err() {
+            return Ok(Vec::new());
         }
     }
-    Ok(Json(ReceivedEvents { events }))
 }
 
 fn refused(error: &SubscribeError) -> Fault {

@@ -59,6 +59,11 @@ routes! {
         answer: Json<ConsumerGroupPause>,
         handler: resume,
     }
+    /// Has a consumer group go on without an event at which it keeps failing.
+    SkipEvent: Admin DELETE ALPHA1 "topics/{pubsub}/{topic}/groups/{group}/failed/{event}" {
+        answer: Empty,
+        handler: skip,
+    }
     /// Deletes a consumer group that has no consumer, so that no events are kept for it.
     DeleteConsumerGroup: Admin DELETE ALPHA1 "topics/{pubsub}/{topic}/groups/{group}" {
         answer: Empty,
@@ -96,7 +101,11 @@ impl EmbeddedBroker {
 
     /// Like [`Self::of_topic`] for a dead-letter topic; for an external broker, the store of its copies.
     pub(super) fn of_dead_letters(host: &Host, name: &str, topic: &str) -> Result<Self, Fault> {
-        let component = subscribable(host, name, topic)?;
+        let component = find(host, name)?;
+        // The refused events are the app's own, and no scopes name their topic.
+        if !(component.broker.is_external() && topic == crate::relay::REFUSED_TOPIC) {
+            subscribable(host, name, topic)?;
+        }
         match component.broker.dead_letter_store() {
             Some(broker) => Ok(Self { broker: Arc::clone(broker), component }),
             None => Self::find(host, name),
@@ -216,6 +225,19 @@ async fn resume(
     request: Request<'_, ResumeGroup>,
 ) -> Result<Json<ConsumerGroupPause>, Fault> {
     set_paused(x, request.path()?, request.json_with(parse_group), false).await
+}
+
+async fn skip(x: &Exchange<'_>, request: Request<'_, SkipEvent>) -> Result<Empty, Fault> {
+    let [pubsub, topic, group, event] = request.path()?;
+    let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    if !embedded.broker.skip(&topic, &group, &event).await.map_err(|error| fault(&error))? {
+        let why = format!(
+            "the group {group} of {topic} does not fail at the event {event}; `outrigger doctor` lists the failing events"
+        );
+        return Err(Fault::new(&codes::TOPIC_NOT_FOUND, why));
+    }
+    tracing::warn!(%pubsub, %topic, %group, %event, "an operator skipped an event");
+    Ok(Empty)
 }
 
 async fn delete_group(

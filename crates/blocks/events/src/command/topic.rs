@@ -2,7 +2,9 @@
 
 use crate::api::{
     messages::topics::{PauseBody, ReplayBody},
-    topics::{DeleteConsumerGroup, GetTopic, ListTopics, PauseGroup, ReplayTopic, ResumeGroup},
+    topics::{
+        DeleteConsumerGroup, GetTopic, ListTopics, PauseGroup, ReplayTopic, ResumeGroup, SkipEvent,
+    },
 };
 use outrigger_command::{
     Context, Outcome,
@@ -58,6 +60,13 @@ pub enum AdminCommand {
     Pause(ConsumerGroupArgs),
     /// Resume a paused group.
     Resume(ConsumerGroupArgs),
+    /// Have a group go on without an event at which it keeps failing.
+    Skip {
+        #[command(flatten)]
+        of_group: ConsumerGroupArgs,
+        /// The id of the event, as `outrigger doctor` shows it.
+        event: String,
+    },
     /// Delete a group that no app reads as any more, with its backlog unless it is the topic's last group.
     ///
     /// A topic without a group keeps its events for seven days. To free their space now, run `topic replay --end` first.
@@ -144,10 +153,22 @@ impl AdminCommand {
             }
             Self::Pause(args) => set_paused(args, true, &context).await?,
             Self::Resume(args) => set_paused(args, false, &context).await?,
+            Self::Skip { of_group, event } => skip(of_group, &event, &context).await?,
             Self::DeleteGroup(args) => delete_group(args, &context).await?,
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+async fn skip(args: ConsumerGroupArgs, event: &str, context: &Context) -> Result<(), Failure> {
+    let ConsumerGroupArgs { pubsub, topic, group, target, output } = args;
+    let client = target.client(context)?;
+    SkipEvent::call(&client, [&pubsub, &topic, &group, event])
+        .send(&format!("event {event}"))
+        .await?;
+    let skipped = serde_json::json!({ "group": group, "event": event });
+    output::done(output.format(), &format!("{group} goes on without {event}"), "group", &skipped);
+    Ok(())
 }
 
 async fn delete_group(args: ConsumerGroupArgs, context: &Context) -> Result<(), Failure> {

@@ -5,9 +5,10 @@
 //! Then it reads as far as the last offered message, and counts as in flight each one that it could deliver now. The others
 //! are settled, in flight elsewhere, or behind an earlier message of their key that has to be repeated; those are cancelled.
 
-use super::{Dispatcher, deliveries::Outcome, loading::LOAD_MAX};
+use super::{Dispatcher, loading::LOAD_MAX};
 use crate::{
     consumers::{Subscriber, Verdict},
+    delivery::Outcome,
     ledger::Pending,
     limits::IN_FLIGHT_MAX,
     member::Peers,
@@ -113,16 +114,16 @@ impl Dispatcher {
             self.adoption.stop_awaiting(process);
         }
         // It may be back before the end of its last connection has been noticed here.
-        for earlier in self.consumers.earlier_of(subscriber) {
-            self.consumers.leave(&earlier, None, self.ledger.verdict_count());
+        for earlier in self.machine.consumers.earlier_of(subscriber) {
+            self.machine.consumers.leave(&earlier, None, self.ledger.verdict_count());
             self.take_back(|one| Arc::ptr_eq(one, &earlier));
         }
         let offer = survivor.offer();
-        self.consumers.pause(subscriber, offer.is_some());
+        self.machine.consumers.pause(subscriber, offer.is_some());
         match offer.filter(|it| it.reads_since == self.reads_since && !it.attempts.is_empty()) {
             Some(offer) => {
                 // So that it does not leave before the answer.
-                self.consumers.handed(subscriber, offer.attempts.len());
+                self.machine.consumers.handed(subscriber, offer.attempts.len());
                 self.adoption.offers.push((Arc::clone(subscriber), offer));
             }
             None => drop(survivor.adopt(self.reads_since, Vec::new())),
@@ -133,14 +134,14 @@ impl Dispatcher {
     pub(super) fn drop_offers(&mut self, of: impl Fn(&Arc<Subscriber>) -> bool) {
         for (subscriber, offer) in self.adoption.offers.extract_if(.., |(one, _)| of(one)) {
             let count = offer.attempts.len();
-            self.consumers.returned(&subscriber, count, count, self.ledger.verdict_count());
+            self.machine.consumers.returned(&subscriber, count, count, self.ledger.verdict_count());
         }
     }
 
     /// Queues the list of members for the next commit, if it has changed.
     pub(super) fn store_members(&mut self) {
         let Adoption { stored, awaited, .. } = &mut self.adoption;
-        let now = || self.consumers.processes().chain(awaited.iter().map(String::as_str));
+        let now = || self.machine.consumers.processes().chain(awaited.iter().map(String::as_str));
         if !now().eq(&stored.processes) {
             stored.processes = now().map(str::to_owned).collect();
             self.ledger.set_members(stored);
@@ -154,7 +155,7 @@ impl Dispatcher {
         }
         let is_reading = self.reading.is_some() || self.loading.is_some();
         let is_overtaking = self.searching.is_some() || self.ledger.is_overtaking();
-        let is_taking_back = self.in_flight.values().any(|delivery| delivery.task.is_none());
+        let is_taking_back = self.runner.is_cancelling();
         if is_reading || is_overtaking || is_taking_back || self.retry_read_at.is_some() {
             return;
         }
@@ -199,10 +200,11 @@ impl Dispatcher {
             let verdicts = survivor.adopt(self.reads_since, stamps);
             for (message, verdict) in messages.into_iter().zip(verdicts) {
                 let outcome = verdict.map(|verdict| Outcome::Verdicts(vec![verdict]));
-                self.start_delivery(Arc::clone(&subscriber), vec![message], outcome);
+                let number = self.machine.begin(Arc::clone(&subscriber), vec![message]);
+                self.runner.spawn(number, outcome);
             }
             let count = offer.attempts.len();
-            self.consumers.returned(&subscriber, count, 0, self.ledger.verdict_count());
+            self.machine.consumers.returned(&subscriber, count, 0, self.ledger.verdict_count());
         }
     }
 }

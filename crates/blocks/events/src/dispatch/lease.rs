@@ -18,7 +18,10 @@ impl Dispatcher {
         if !self.is_challenged {
             return;
         }
-        if self.consumers.any_active() || !self.in_flight.is_empty() || self.adoption.is_pending() {
+        if self.machine.consumers.any_active()
+            || self.machine.messages_in_flight() > 0
+            || self.adoption.is_pending()
+        {
             self.is_challenged = false;
             self.ledger.touch();
         } else {
@@ -31,7 +34,8 @@ impl Dispatcher {
         let (shared, now) = (&self.start.shared, self.now());
         let is_recent = self.confirmed_at.is_some_and(|at| now.since(at) < LEASE);
         self.has_lease = shared.peers.is_none() || is_recent;
-        let has_work = self.ledger.waiting() > 0 || !self.caught_up || self.reading.is_some();
+        let has_work =
+            self.ledger.ready().messages > 0 || !self.caught_up || self.reading.is_some();
         if self.has_lease || !has_work || self.is_challenged || self.confirming.is_some() {
             return;
         }

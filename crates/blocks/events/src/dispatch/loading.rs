@@ -1,7 +1,8 @@
 //! Reloads messages for redelivery: failed ones whose backoff is over, and those whose key is unblocked.
+//! Also reads those that are to be spilled.
 
 use super::{COMMIT_INTERVAL, Dispatcher, Loaded, READ_PAUSE};
-use crate::tables::stamped;
+use crate::{error::StoreError, tables::stamped};
 use bytes::Bytes;
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Level, Space, Stamp};
@@ -17,7 +18,7 @@ impl Dispatcher {
         self.loading.is_none()
             && messages < LOAD_MAX
             && bytes < self.start.shared.settings.window_bytes
-            && self.consumers.any_active()
+            && self.machine.consumers.any_active()
     }
 
     /// When to load the next messages, the first of which is due at `due`; `None` while no load may start.
@@ -49,6 +50,29 @@ impl Dispatcher {
         let keys = stamps.iter().map(key).collect();
         let space = self.start.shared.space.clone();
         self.loading = Some(Box::pin(load(space, keys, stamps, self.seen)));
+    }
+
+    pub(super) fn start_spill(&mut self) {
+        let must_wait =
+            self.full_until.is_some() || self.retry_read_at.is_some() || self.adoption.is_pending();
+        if must_wait || !self.machine.consumers.any_active() {
+            return;
+        }
+        let stamps = self.ledger.begin_spill(self.held_max(), self.overfull);
+        if !stamps.is_empty() {
+            let keys =
+                stamps.iter().map(|stamp| stamped(&self.topic_keys.messages, *stamp)).collect();
+            self.spilling =
+                Some(Box::pin(load(self.start.shared.space.clone(), keys, stamps, self.seen)));
+        }
+    }
+
+    pub(super) fn on_read_for_spill(&mut self, values: Result<Vec<Option<Bytes>>, StoreError>) {
+        if let Err(error) = &values {
+            tracing::warn!(topic = %self.start.topic, %error, "messages could not be read");
+            self.retry_read_at = Some(self.now().plus(READ_PAUSE));
+        }
+        self.ledger.spill(values.unwrap_or_default());
     }
 
     pub(super) fn on_loaded(&mut self, (stamps, values): Loaded) {

@@ -17,49 +17,48 @@
 //! | file | what |
 //! |---|---|
 //! | `mod.rs` | the loop: reading the log ahead, and committing verdicts |
-//! | `deliveries.rs` | commands; from messages to deliveries, and from verdicts to changes of the ledger |
+//! | `deliveries.rs` | commands; driving the [delivery machine](crate::delivery) |
+//! | `source.rs` | from stored messages to deliveries, and from their fates to changes of the ledger |
 //!
-//! A message that is acknowledged at its first attempt passes only these two files. The others run when needed:
+//! A message that is acknowledged at its first attempt passes only these three files. The others run when needed:
 //!
 //! | file | when |
 //! |---|---|
 //! | `start.rs` | once, to claim the group and read its cursor |
 //! | `adoption.rs` | consumers come from an earlier dispatcher of the group |
 //! | `lease.rs` | there are messages, and no commit has confirmed the claim for some seconds |
-//! | `loading.rs` | a failed message, or one that waited for its key, has to be read again |
-//! | `suspects.rs` | a consumer crashed |
+//! | `loading.rs` | a failed message, or one that waited for its key, has to be read again, or spilled |
 //! | `urgent.rs` | the group has a backlog, in which there may be urgent messages |
 //! | `notices.rs` | an administrative operation changed the group |
 
 pub(crate) mod adoption;
-pub(crate) mod deliveries;
+mod deliveries;
 mod lease;
 mod loading;
 mod notices;
+mod source;
 mod start;
-mod suspects;
 mod urgent;
 
 pub(crate) use start::{Claimed, Start, run};
 
 use crate::{
     claim_check::referrers,
-    consumers::{Consumers, ReadyMessages, Subscriber},
+    delivery::{Command, Machine, Runner},
     error::StoreError,
     ledger::{Ledger, Pending, Plan},
     limits::{HELD_MAX, IN_FLIGHT_MAX, WINDOW_MAX},
     notice::Notices,
-    tables::{GroupKeys, TopicKeys, stamp_of},
+    tables::{GroupKeys, TopicKeys, key_of, stamp_of},
 };
 use adoption::Adoption;
 use bytes::Bytes;
-use deliveries::Command;
-use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall};
 use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
 };
+use outrigger_work::Pauses;
 use std::{
-    collections::BTreeMap,
     future::pending,
     sync::{
         Arc,
@@ -67,7 +66,6 @@ use std::{
     },
     time::Duration,
 };
-use suspects::Suspects;
 use tokio::sync::{mpsc, oneshot};
 use urgent::UrgentPage;
 
@@ -86,21 +84,12 @@ const FULL_PAUSE: Duration = Duration::from_secs(1);
 const READ_PAUSE: Duration = Duration::from_millis(500);
 /// The timeout of a transaction, including its retries after conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-/// First and longest backoff after a failed commit; it doubles each time. Shorter than a challenge leaves for its answer, so
+/// The backoff after a failed commit. Shorter than a challenge leaves for its answer, so
 /// that a group is not lost just after the store has returned.
-const SAVE_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+const SAVE_PAUSES: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(1));
 
-type Pages = Result<(Vec<(Stamp, Bytes)>, bool), StoreError>;
 type Loaded = (Vec<Stamp>, Result<Vec<Option<Bytes>>, StoreError>);
 pub(crate) type Running<T> = Option<BoxFuture<'static, T>>;
-
-/// A delivery in flight.
-struct InFlight {
-    subscriber: Arc<Subscriber>,
-    messages: Vec<Pending>,
-    /// `None` once it was aborted.
-    task: Option<TaskHandle>,
-}
 
 struct Dispatcher {
     start: Start,
@@ -115,14 +104,11 @@ struct Dispatcher {
     is_challenged: bool,
     confirming: Running<lease::Confirmed>,
     ledger: Ledger,
-    consumers: Consumers,
+    machine: Machine<Pending>,
+    runner: Runner,
     adoption: Adoption,
-    in_flight: BTreeMap<u64, InFlight>,
-    /// `None` until a consumer crashes.
-    suspects: Option<Suspects>,
-    /// The messages and bytes in flight.
-    in_flight_size: (usize, usize),
-    deliveries: u64,
+    /// Whether the topic is known to hold streams. It is before the first of their messages is delivered.
+    holds_streams: bool,
     watch: Watch,
     /// Signals changes that others made to the group.
     notices: Watch,
@@ -141,8 +127,10 @@ struct Dispatcher {
     seen: u64,
     /// Whether the log was read to its end since the last signal of `watch`.
     caught_up: bool,
-    reading: Running<Pages>,
+    reading: Running<Result<Page, StoreError>>,
     loading: Running<Loaded>,
+    /// The read of the messages that are being spilled.
+    spilling: Running<Loaded>,
     saving: Running<Saved>,
     /// The earliest times of the next batched commit and the next batched load.
     next_commit_at: Mono,
@@ -202,9 +190,13 @@ impl Dispatcher {
                 confirmed = finished(&mut self.confirming) => self.on_confirmed(confirmed),
                 page = finished(&mut self.reading) => self.on_page(page),
                 loaded = finished(&mut self.loading) => self.on_loaded(loaded),
+                (_, values) = finished(&mut self.spilling) => self.on_read_for_spill(values),
                 notices = finished(&mut self.reading_notices) => self.on_notices(notices),
                 found = finished(&mut self.searching) => self.on_found(found),
                 () = self.adoption.until_member_is_lost() => {}
+                ended = self.runner.ordered_outcomes() => {
+                    ended.into_iter().for_each(|(number, outcome)| self.finish(number, outcome));
+                }
                 Some(command) = self.inbox.recv() => self.handle_command(command),
                 revision = self.watch.changed(), if self.caught_up => {
                     self.seen = self.seen.max(revision);
@@ -237,20 +229,21 @@ impl Dispatcher {
         self.answer_challenge();
         self.check_lease();
         self.start_deliveries();
+        self.start_spill();
         self.start_page();
         let is_behind = self.reading.is_none() && !self.caught_up;
         if is_behind && !self.searched {
             self.start_search();
         }
-        self.consumers.remove_left(self.saved);
+        self.machine.consumers.remove_left(self.saved);
         self.store_members();
         self.start_save();
     }
 
     /// Whether no consumer needs this dispatcher, and all is committed. If so, the command queue is closed.
     fn is_done(&mut self) -> bool {
-        let is_closed = !self.closing.is_empty() && !self.consumers.any_awaited();
-        (is_closed || self.consumers.len() == 0 && self.in_flight.is_empty())
+        let is_closed = !self.closing.is_empty() && !self.machine.consumers.any_awaited();
+        (is_closed || self.machine.consumers.len() == 0 && self.machine.messages_in_flight() == 0)
             && self.saving.is_none()
             && !self.ledger.is_dirty(true)
             && self.start.shared.close_if_empty(&mut self.inbox)
@@ -271,7 +264,11 @@ impl Dispatcher {
 
     /// The earliest time at which waiting work can start.
     fn next_timer(&self) -> Option<Mono> {
-        let batch = if self.is_blocked() { None } else { self.consumers.batch_due(self.ready()) };
+        let batch = if self.is_blocked() {
+            None
+        } else {
+            self.machine.consumers.batch_due(self.ledger.ready())
+        };
         let room = self.full_until.filter(|_| self.saving.is_none());
         let commit = self.saving.is_none() && self.ledger.is_dirty(self.full_until.is_none());
         let commit = commit.then_some(self.next_commit_at);
@@ -279,17 +276,12 @@ impl Dispatcher {
         [load, batch, self.retry_read_at, room, commit].into_iter().flatten().min()
     }
 
-    fn ready(&self) -> ReadyMessages {
-        let (messages, bytes) = (self.ledger.waiting(), self.ledger.waiting_bytes());
-        ReadyMessages { messages, bytes, since: self.ledger.waiting_since() }
-    }
-
     /// Whether new deliveries must wait: the group is paused or changes its dispatcher, the claim is unconfirmed, commits
     /// fail or lag, or an in-flight limit is reached.
     fn is_blocked(&self) -> bool {
         let settings = &self.start.shared.settings;
         let (changes, bytes) = self.ledger.backlog();
-        let (messages_out, bytes_out) = self.in_flight_size;
+        let messages_out = self.machine.messages_in_flight();
         self.paused
             || self.adoption.is_pending()
             || !self.closing.is_empty()
@@ -298,7 +290,7 @@ impl Dispatcher {
             || changes > settings.window_messages
             || bytes > settings.window_bytes
             || messages_out >= IN_FLIGHT_MAX
-            || (messages_out > 0 && bytes_out >= settings.in_flight_bytes)
+            || (messages_out > 0 && self.machine.bytes_in_flight() >= settings.in_flight_bytes)
             || self.ledger.verdict_count() - self.saved > UNSAVED_MAX
     }
 
@@ -307,18 +299,18 @@ impl Dispatcher {
     fn start_page(&mut self) {
         let settings = &self.start.shared.settings;
         let (mut messages, bytes) = self.ledger.read_ahead();
-        if !self.consumers.any_open() {
+        if !self.machine.consumers.any_open() {
             // Reading past messages that wait for their key is useful only if a consumer has credit.
             messages += self.ledger.held();
         }
-        let batch = self.consumers.largest_batch();
+        let batch = self.machine.consumers.largest_batch();
         let window = settings.window_messages.clamp(batch * 2, WINDOW_MAX);
         let wanted = self.reading.is_none()
             && self.searching.is_none()
             && !self.ledger.is_overtaking()
             && !self.caught_up
             && self.retry_read_at.is_none()
-            && self.consumers.any_active()
+            && self.machine.consumers.any_active()
             && messages <= (window / 2).max(batch)
             && bytes <= settings.window_bytes;
         if wanted && !self.has_too_many_waiting() {
@@ -335,7 +327,8 @@ impl Dispatcher {
         let space = self.start.shared.space.clone();
         let held_room = self.held_max().saturating_sub(self.ledger.held());
         let room = messages.min(held_room).max(1);
-        self.reading = Some(Box::pin(read_page(space, range, room, self.seen)));
+        let mark = (!self.holds_streams).then(|| self.topic_keys.kept.clone());
+        self.reading = Some(Box::pin(read_page(space, range, room, self.seen, mark)));
     }
 
     fn held_max(&self) -> usize {
@@ -352,7 +345,9 @@ impl Dispatcher {
         let before = std::mem::replace(&mut self.overfull, failed >= max || too_many);
         if self.overfull && !before {
             let (topic, group) = (&self.start.topic, &self.start.group);
-            if too_many {
+            if too_many && self.ledger.is_spilling() {
+                tracing::debug!(%topic, %group, held, "new messages wait until others are spilled");
+            } else if too_many {
                 tracing::warn!(%topic, %group, held, "new messages are held back: too many are queued behind earlier messages with the same key");
             } else {
                 tracing::warn!(%topic, %group, failed, "new messages are held back: too many failed messages await a retry");
@@ -361,10 +356,13 @@ impl Dispatcher {
         self.overfull
     }
 
-    fn on_page(&mut self, page: Pages) {
+    fn on_page(&mut self, page: Result<Page, StoreError>) {
         let now = self.now();
         match page {
-            Ok((messages, more)) => self.caught_up &= !self.ledger.read(messages, more, now),
+            Ok(Page { messages, more, is_marked }) => {
+                self.holds_streams |= is_marked;
+                self.caught_up &= !self.ledger.read(messages, more, now);
+            }
             Err(error) => {
                 tracing::warn!(topic = %self.start.topic, %error, "messages could not be read");
                 self.caught_up = false;
@@ -394,7 +392,9 @@ impl Dispatcher {
     /// Whether the next commit should start without waiting for more verdicts.
     fn should_commit_now(&self) -> bool {
         let unsaved = self.ledger.verdict_count() - self.saved;
-        unsaved >= COMMIT_VERDICTS || self.ledger.is_awaited() || self.consumers.any_leaving()
+        unsaved >= COMMIT_VERDICTS
+            || self.ledger.is_awaited()
+            || self.machine.consumers.any_leaving()
     }
 
     fn on_saved(&mut self, saved: Saved) {
@@ -424,7 +424,7 @@ impl Dispatcher {
                 self.changes_max = 1;
             }
         }
-        self.consumers.committed(self.saved);
+        self.machine.consumers.committed(self.saved);
     }
 
     /// Rolls back the failures in the refused commit: their messages are not settled, and no leaving consumer waits for
@@ -438,35 +438,43 @@ impl Dispatcher {
 
     fn report(&self) {
         let counters = &self.start.counters;
-        counters.consumers.store(self.consumers.len(), Ordering::Relaxed);
+        counters.consumers.store(self.machine.consumers.len(), Ordering::Relaxed);
         counters.waiting.store(self.ledger.in_memory(), Ordering::Relaxed);
-        counters.in_flight.store(self.in_flight_size.0, Ordering::Relaxed);
+        counters.in_flight.store(self.machine.messages_in_flight(), Ordering::Relaxed);
         counters.parked.store(self.ledger.parked(), Ordering::Relaxed);
+        counters.spilled.store(self.ledger.spilled(), Ordering::Relaxed);
         counters.settled.store(self.ledger.settled_count, Ordering::Relaxed);
     }
 }
 
-impl Drop for Dispatcher {
-    /// Cancels the deliveries in flight, unless their consumers keep them for the next dispatcher.
-    fn drop(&mut self) {
-        for task in self.in_flight.values_mut().filter_map(|delivered| delivered.task.take()) {
-            task.abort();
-        }
-    }
+/// Messages that were read from the log.
+struct Page {
+    messages: Vec<(Stamp, Bytes)>,
+    more: bool,
+    /// Whether the topic was found to hold streams.
+    is_marked: bool,
 }
 
-/// Reads up to `limit` messages of `range`, and whether there are more.
+/// Reads up to `limit` messages of `range`. If they may be of streams, it also looks for the topic's `mark`, which the first
+/// append writes.
 async fn read_page(
     space: Space,
     range: KeyRange,
     limit: usize,
     revision: u64,
-) -> Result<(Vec<(Stamp, Bytes)>, bool), StoreError> {
+    mark: Option<Bytes>,
+) -> Result<Page, StoreError> {
     let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
     let page = snapshot.scan(&range, limit, Direction::Forward).await?;
     let message = |entry: outrigger_keyspace::Entry| Ok((stamp_of(&entry.key)?, entry.value.bytes));
-    let messages = page.entries.into_iter().map(message).collect::<Result<_, StoreError>>()?;
-    Ok((messages, page.more))
+    let messages = page.entries.into_iter().map(message).collect::<Result<Vec<_>, StoreError>>()?;
+    let is_marked = match mark {
+        Some(mark) if messages.iter().any(|(_, value)| key_of(value).is_some()) => {
+            snapshot.get(&mark).await?.is_some()
+        }
+        _ => false,
+    };
+    Ok(Page { messages, more: page.more, is_marked })
 }
 
 /// How a commit ended.
@@ -485,7 +493,7 @@ enum Saved {
 /// Commits `plan`, fenced by the claim. Retries for as long as the store is unavailable, since later commits build on
 /// this one; `failing` is set meanwhile.
 async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBool>) -> Saved {
-    let mut pause = SAVE_PAUSES.0;
+    let mut pauses = SAVE_PAUSES;
     loop {
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
         let error = match space.transact(deadline, |tx| write_as_holder(tx, &claimed, &plan)).await
@@ -507,8 +515,7 @@ async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBoo
         if !failing.swap(true, Ordering::Relaxed) {
             tracing::warn!(%error, "verdicts could not be committed; trying again");
         }
-        space.world().sleep(pause).await;
-        pause = (pause * 2).min(SAVE_PAUSES.1);
+        pauses.wait(&**space.world()).await;
     }
 }
 

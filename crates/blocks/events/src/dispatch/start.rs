@@ -4,32 +4,24 @@
 //! dispatcher of the same group, in this process or another, writes its own claim, and from then on the commits of the
 //! first are refused: it may deliver a message twice, but never overwrites the progress of the second.
 
-use super::{
-    CHANGES_MAX, COMMIT_WITHIN, Dispatcher,
-    adoption::Adoption,
-    deliveries::{Command, CommandSender},
-    notices,
-};
+use super::{CHANGES_MAX, COMMIT_WITHIN, Dispatcher, adoption::Adoption, notices};
 use crate::{
     broker::Shared,
-    consumers::Consumers,
+    delivery::{Command, CommandSender, Machine, Runner},
     error::{StoreError, SubscribeError},
     ledger::Ledger,
     member::Held,
     publish,
     stats::Counters,
-    tables::{
-        ATTEMPTS, Attempts, Claim, Cursor, Group, GroupKeys, Members, Span, TopicKeys, Trim, unpack,
-    },
+    tables::{ATTEMPTS, Claim, Cursor, Group, GroupKeys, Members, TopicKeys, Trim, unpack},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall};
 use outrigger_keyspace::{
-    KeyRange, Level, Record, Space, Stamp, TransactError, Tx, Watch, Write,
-    limits::REVISIONS_SKIPPED,
+    KeyRange, Level, Record, Stamp, TransactError, Tx, Watch, Write, limits::REVISIONS_SKIPPED,
 };
 use outrigger_work::{Row, Scan};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// The inputs of a dispatcher.
@@ -55,7 +47,7 @@ pub(crate) async fn run(start: Start, mut inbox: mpsc::UnboundedReceiver<Command
     let watch = start.shared.space.watch(topic_keys.all());
     let (own, over) = ((start.shared.own(), &*start.app), start.over.as_ref());
     // Boxed: this future is larger than the dispatcher, and the task would keep that memory for its lifetime.
-    match Box::pin(open(&start.shared.space, &topic_keys, &group_keys, own, over)).await {
+    match Box::pin(open(&start.shared, &topic_keys, &group_keys, own, over)).await {
         Ok(opened) => {
             Dispatcher::new(start, inbox, (topic_keys, group_keys), watch, opened).run().await;
         }
@@ -92,8 +84,8 @@ struct Opened {
     cursor: Cursor,
     registered: Group,
     members: Members,
-    spans: Vec<Span>,
-    parked: Vec<(Stamp, Attempts)>,
+    ledger: Ledger,
+    holds_streams: bool,
 }
 
 impl Dispatcher {
@@ -106,15 +98,12 @@ impl Dispatcher {
     ) -> Self {
         let notices = start.shared.space.watch(KeyRange::prefix(group_keys.notices.clone()));
         let urgent = start.shared.space.watch(KeyRange::prefix(topic_keys.urgent.clone()));
-        let held_bytes = start.shared.settings.window_bytes / 4;
-        let mut ledger = Ledger::new(group_keys.clone(), &opened.cursor, opened.spans, held_bytes);
         let world = start.shared.space.world();
-        let (mono, wall) = (world.mono(), world.wall());
-        for (stamp, attempts) in &opened.parked {
-            ledger.restore(*stamp, attempts, mono.plus(notices::remaining_backoff(attempts, wall)));
-        }
+        let mono = world.mono();
         Self {
             adoption: Adoption::new(opened.members, start.shared.peers.as_ref(), world),
+            machine: Machine::new(Arc::clone(world)),
+            runner: Runner::new(Arc::clone(world), start.commands.clone()),
             start,
             inbox,
             topic_keys,
@@ -125,12 +114,8 @@ impl Dispatcher {
             has_lease: true,
             is_challenged: false,
             confirming: None,
-            ledger,
-            consumers: Consumers::default(),
-            in_flight: BTreeMap::new(),
-            suspects: None,
-            in_flight_size: (0, 0),
-            deliveries: 0,
+            ledger: opened.ledger,
+            holds_streams: opened.holds_streams,
             watch,
             notices,
             notices_read: false,
@@ -144,6 +129,7 @@ impl Dispatcher {
             caught_up: false,
             reading: None,
             loading: None,
+            spilling: None,
             saving: None,
             next_commit_at: Mono(0),
             next_load_at: Mono(0),
@@ -170,21 +156,31 @@ impl Dispatcher {
 /// Fails if another process holds the claim, unless that is still the claim in `over`, whose owner no longer
 /// dispatches.
 async fn open(
-    space: &Space,
+    shared: &Shared,
     topic: &TopicKeys,
     group: &GroupKeys,
     own: (Option<&str>, &str),
     over: Option<&Held>,
 ) -> Result<Opened, StoreError> {
+    let space = &shared.space;
     let now = space.world().wall();
     let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
     let ((cursor, registered, members), committed) = space
         .transact(deadline, |tx| claim(tx, topic.clone(), group.clone(), now, own, over))
         .await?;
     let spans = unpack(Stamp::from(cursor.floor), &cursor.runs)?;
-    let parked = parked(space, group, committed.revision).await?;
+    let mut ledger = Ledger::new(group.clone(), &cursor, spans, shared.settings.window_bytes / 4);
+    let snapshot = space.snapshot(Level::AtLeast(committed.revision)).await?;
+    let holds_streams = snapshot.get(&topic.kept).await?.is_some();
+    let mut parked = Scan::new(&*snapshot, &ATTEMPTS, KeyRange::prefix(group.attempts.clone()));
+    let mono = space.world().mono();
+    let wall = space.world().wall();
+    while let Some(Row { key: (.., stamp), value, .. }) = parked.next().await? {
+        ledger.restore(stamp, &value, mono.plus(notices::remaining_backoff(&value, wall)));
+    }
+    ledger.resume_spilled(&cursor);
     let claimed = Claimed { key: group.claim.clone(), revision: committed.revision };
-    Ok(Opened { claimed, cursor, registered, members, spans, parked })
+    Ok(Opened { claimed, cursor, registered, members, ledger, holds_streams })
 }
 
 async fn claim(
@@ -214,7 +210,7 @@ async fn claim(
     // A new group starts at the earliest stored message. Deleted messages count as settled, so that its lag is exact.
     let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
     let (floor, settled) = trim.start();
-    let cursor = Cursor { floor: floor.into(), runs: Vec::new(), settled };
+    let cursor = Cursor { floor: floor.into(), settled, ..Cursor::default() };
     let registered = Group { registered_at_ms: now.0, ..Group::default() };
     put(&tx, &group.group, &registered);
     put(&tx, &group.cursor, &cursor);
@@ -229,20 +225,4 @@ async fn read<R: Record>(tx: &Tx, key: &Bytes) -> Result<Option<R>, TransactErro
 
 fn put<R: Record>(tx: &Tx, key: &Bytes, record: &R) {
     tx.write(Write::Put { key: key.clone(), value: record.encode_record(), expires_at: None });
-}
-
-/// The failed messages of a group; their attempts only, not the messages themselves.
-async fn parked(
-    space: &Space,
-    group: &GroupKeys,
-    revision: u64,
-) -> Result<Vec<(Stamp, Attempts)>, StoreError> {
-    let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
-    let mut scan = Scan::new(&*snapshot, &ATTEMPTS, KeyRange::prefix(group.attempts.clone()));
-    let mut parked = Vec::new();
-    while let Some(Row { key: (.., stamp), value, .. }) = scan.next().await? {
-        // The reasons of a million failures would take a gigabyte.
-        parked.push((stamp, Attempts { reason: String::new(), ..value }));
-    }
-    Ok(parked)
 }

@@ -25,7 +25,7 @@ impl Dispatcher {
     pub(super) fn start_search(&mut self) {
         let room = self.ledger.room_to_overtake();
 
-        let may = self.consumers.any_active()
+        let may = self.machine.consumers.any_active()
             && !self.is_blocked()
             && self.full_until.is_none()
             && self.retry_read_at.is_none();

@@ -6,17 +6,16 @@ use super::{
     deduplication::send_new,
     driver::{Driver, DriverStart},
     held::Held,
-    outgoing::Outgoing,
 };
 use crate::{
     Broker, BrokerSettings, Consumer, NewMessage, PublishError, StoreError, SubscribeError,
     SubscribeOptions, SubscriptionHandle,
     consumers::Subscriber,
-    dispatch::deliveries::commands,
-    forward,
+    delivery::commands,
     later::is_delayed,
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
     publish::check_name,
+    relay::Outgoing,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::{ReadError, Space};
@@ -41,17 +40,17 @@ pub enum AnyBroker {
 #[derive(Clone)]
 pub struct External {
     pub(super) broker: Arc<dyn ExternalBroker>,
-    world: Arc<dyn World>,
+    pub(crate) world: Arc<dyn World>,
     /// The settings that it was built from.
     settings: Arc<str>,
-    pub(super) stored: Option<Arc<Stored>>,
+    pub(crate) stored: Option<Arc<Stored>>,
     pub(super) groups: ServedGroups,
     pub(crate) held: Tracker<Held>,
 }
 
 /// The features that our store adds to the external broker.
-pub(super) struct Stored {
-    pub(super) outgoing: Arc<Outgoing>,
+pub(crate) struct Stored {
+    pub(crate) outgoing: Arc<Outgoing>,
     /// Copies of dead letters.
     pub(super) dead_letters: Copies,
     /// Ends the task that publishes delayed messages.
@@ -128,42 +127,6 @@ impl AnyBroker {
         Ok(())
     }
 
-    /// Publishes messages that were stored, each batch within `timeout`, and returns the result of each as [`forward()`] does.
-    /// One that an external broker refuses counts as published once it waits in the queue of its key, as do the later ones
-    /// of that key. So any number of them hold back no other key.
-    pub(crate) async fn forward(
-        &self,
-        topic: &str,
-        messages: Vec<NewMessage>,
-        (world, timeout): (&dyn World, Duration),
-    ) -> Vec<Result<(), PublishError>> {
-        let send = |batch| self.publish_stored(topic, batch, Deadline::after(world, timeout));
-        let Self::External(External { stored: Some(stored), .. }) = self else {
-            return forward(&messages, send).await;
-        };
-        let keys = messages.iter().map(|one| &*one.key).filter(|key| !key.is_empty()).collect();
-        let queued = match stored.outgoing.queued_keys(topic, keys).await {
-            Ok(queued) => queued,
-            Err(fault) => return vec![Err(fault.into()); messages.len()],
-        };
-        let is_free = |one: &&NewMessage| !queued.contains(&*one.key);
-        let free: Vec<_> = messages.iter().filter(is_free).cloned().collect();
-        let (mut sent, mut aside) = (forward(&free, send).await.into_iter(), Vec::new());
-        // `None` for a message that is set aside.
-        let result_of = |one: &NewMessage| {
-            let result = is_free(&one).then(|| sent.next()).flatten();
-            let result = result.filter(|it| !it.as_ref().is_err_and(PublishError::is_refusal));
-            aside.extend(result.is_none().then(|| one.clone()));
-            result
-        };
-        let results: Vec<_> = messages.iter().map(result_of).collect();
-        let mut kept = Ok(());
-        if !aside.is_empty() {
-            kept = stored.outgoing.enqueue(topic, aside).await.map_err(PublishError::from);
-        }
-        results.into_iter().map(|result| result.unwrap_or_else(|| kept.clone())).collect()
-    }
-
     /// Subscribes `consumer` to a topic as a member of a group: see [`Broker::subscribe`]. For an external broker,
     /// retries are counted in memory.
     ///
@@ -193,6 +156,11 @@ impl AnyBroker {
                 external.broker.forget(topic, group).await.map_err(ForgetError::External)
             }
         }
+    }
+
+    /// See [`ExternalBroker::is_storing_first_position`].
+    pub(crate) fn is_storing_first_position(&self) -> bool {
+        matches!(self, Self::External(external) if external.broker.is_storing_first_position())
     }
 
     /// Whether another system keeps the topics.
@@ -261,7 +229,8 @@ impl External {
         let copies_of = Some(namespace.unwrap_or("default").to_owned());
         let settings = BrokerSettings { copies_of, ..BrokerSettings::default() };
         let dead_letters = Copies::new(Broker::open(space.clone(), &copies, settings));
-        let outgoing = Arc::new(Outgoing::new(space, &scoped, Arc::clone(&self.broker)));
+        let outgoing =
+            Arc::new(Outgoing::new(space, &scoped, Arc::clone(&self.broker), dead_letters.clone()));
         let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
         let (publishing, running) = (
             Box::pin(Arc::clone(&outgoing).run(unscoped, closing.clone())),

@@ -12,11 +12,13 @@ use super::{AnyBroker, ExternalBroker};
 use crate::{
     Broker, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
     NewMessage, PublishError, StoreError,
-    dead_letter::{CAUSE, NAMESPACE, Notes, REDRIVE_GROUP, without_expiration},
+    dead_letter::{CAUSE, KEY, NAMESPACE, Notes, REDRIVE_GROUP, without_expiration},
     envelope::{self, Envelope},
     forward,
+    relay::REFUSED,
 };
 use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::Space;
 use outrigger_work::RETRY_DELAY;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -133,7 +135,7 @@ impl ServedGroups {
 
 /// The copies of the dead letters of one external broker.
 #[derive(Clone)]
-pub(super) struct Copies {
+pub(crate) struct Copies {
     broker: Arc<Broker>,
     /// A permit for each byte that may wait.
     room: Arc<Semaphore>,
@@ -144,31 +146,45 @@ impl Copies {
         Self { broker, room: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) }
     }
 
-    /// Keeps a copy of `letter`. While the store is away, the copy waits in memory and the caller goes on. The other
-    /// system has the original, so a failure loses nothing.
-    pub(super) async fn keep(&self, topic: &str, mut letter: NewMessage) {
-        const NOT_KEPT: &str = "a dead letter was published, but cannot be listed or redriven";
+    pub(crate) fn space(&self) -> &Space {
+        self.broker.space()
+    }
+
+    /// Stores `letter`, and waits until it is durable.
+    pub(crate) async fn store(
+        &self,
+        topic: &str,
+        mut letter: NewMessage,
+    ) -> Result<(), PublishError> {
         // Most systems do not carry the content type.
         if Envelope::parse(&letter.data).is_ok_and(|event| event.raw("specversion").is_some()) {
             letter.content_type = envelope::CONTENT_TYPE.to_owned();
         }
         let namespace = self.broker.shared.settings.copies_of.clone();
         letter.metadata.extend(namespace.map(|namespace| (NAMESPACE.to_owned(), namespace)));
+        let due = Deadline::after(&**self.space().world(), STORED_WITHIN);
+        self.broker.publish(topic, vec![letter], due).await.map(drop)
+    }
+
+    /// Keeps a copy of `letter`. While the store is away, the copy waits in memory and the caller goes on. The other
+    /// system has the original, so a failure loses nothing.
+    pub(super) async fn keep(&self, topic: &str, letter: NewMessage) {
+        const NOT_KEPT: &str = "a dead letter was published, but cannot be listed or redriven";
         let bytes = u32::try_from(letter.data.len() + OVERHEAD_BYTES).unwrap_or(u32::MAX);
         let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes) else {
             tracing::warn!(topic, error = "too many wait for the store", "{NOT_KEPT}");
             return;
         };
-        let (broker, topic) = (Arc::clone(&self.broker), topic.to_owned());
+        let copies = self.clone();
+        let topic = topic.to_owned();
         let (done, ended) = oneshot::channel::<()>();
         let storing = async move {
-            let space = &broker.shared.space;
+            let space = copies.space();
             // The publish is not repeated: after an unknown outcome, that could list the letter twice.
             while space.is_away() || space.ping().await.is_err() {
                 space.world().sleep(RETRY_DELAY).await;
             }
-            let due = Deadline::after(&**space.world(), STORED_WITHIN);
-            if let Err(error) = broker.publish(&topic, vec![letter], due).await {
+            if let Err(error) = copies.store(&topic, letter).await {
                 tracing::warn!(topic, %error, "{NOT_KEPT}");
             }
             drop((room, done));
@@ -208,8 +224,10 @@ impl AnyBroker {
             return store.settle_dead_letters(topic, filter, limit, action).await;
         };
         let DeadLetterPage { letters, next } = store.dead_letters(topic, filter, limit).await?;
-        let is_served =
-            |one: &DeadLetter| external.groups.contains(external.broker.group(&one.notes.group));
+        let is_served = |one: &DeadLetter| {
+            one.notes.cause == REFUSED
+                || external.groups.contains(external.broker.group(&one.notes.group))
+        };
         let (letters, others): (Vec<_>, Vec<_>) = letters.into_iter().partition(is_served);
         let stayed = others.len();
         let Some(stored) = external.stored.as_ref().filter(|_| !letters.is_empty()) else {
@@ -220,16 +238,13 @@ impl AnyBroker {
         let first = world.wall().plus(*delay);
         let mut messages = Vec::new();
         for (turn, letter) in (0..).zip(&letters) {
-            let DeadLetter { content_type, mut metadata, notes, .. } = letter.clone();
-            metadata
-                .insert(REDRIVE_GROUP.to_owned(), external.broker.group(&notes.group).to_owned());
-            let data = without_expiration(match data {
+            let data = match data {
                 Some(data) => data.clone(),
                 None => store.payload(letter).await?,
-            });
+            };
+            let group = external.broker.group(&letter.notes.group);
             let not_before = Some(first.plus(pause.saturating_mul(turn)));
-            let message =
-                NewMessage { data, content_type, metadata, not_before, ..NewMessage::default() };
+            let message = NewMessage { not_before, ..redriven(letter, group, data) };
             let topic = &*letter.notes.topic;
             let checked = external.broker.check(topic, &message).await;
             checked.map_err(|why| DeadLetterError::Refused(letter.id.clone(), why))?;
@@ -265,4 +280,16 @@ impl AnyBroker {
         }
         failure.map_or(Ok(Moved { stayed, next, ..moved }), Err)
     }
+}
+
+/// The message with `data` that takes `letter` back to `group`.
+fn redriven(letter: &DeadLetter, group: &str, data: bytes::Bytes) -> NewMessage {
+    let DeadLetter { content_type, mut metadata, notes, .. } = letter.clone();
+    // No group has seen a refused event, so it goes to all.
+    if notes.cause != REFUSED {
+        metadata.insert(REDRIVE_GROUP.to_owned(), group.to_owned());
+    }
+    let key = metadata.remove(KEY).unwrap_or_default();
+    let data = without_expiration(data);
+    NewMessage { data, content_type, metadata, key, ..NewMessage::default() }
 }

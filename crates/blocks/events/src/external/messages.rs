@@ -35,8 +35,6 @@ pub(super) struct Item {
     pub(super) message: Received,
     /// How many attempts failed so far.
     pub(super) failed: u32,
-    /// During how many of them the consumer crashed, since the current reader has read it.
-    pub(super) crashes: u32,
     /// When it first failed since the current reader has read it, and its entry among the held messages.
     pub(super) failure: Option<(Wall, Tracked<Held>)>,
     since: Mono,
@@ -153,7 +151,7 @@ impl Messages {
         self.held.0 += 1;
         self.held.1 += message.data.len();
         let entry = self.lanes.entry(lane).or_default();
-        let item = Item { id, message, failed, crashes: 0, failure: None, since: now, lane };
+        let item = Item { id, message, failed, failure: None, since: now, lane };
         entry.waiting.push_back(item);
         if entry.ready {
             self.available += 1;

@@ -40,10 +40,20 @@ pub(super) struct Heavy {
     pub(super) message: Pending,
     /// When it may be retried: after it was parked, or because the store was full.
     pub(super) due: Mono,
-    /// Whether it is parked; given up otherwise.
-    pub(super) parks: bool,
-    /// Whether it is an urgent message that is parked ahead of the read position.
-    pub(super) unread: bool,
+    pub(super) purpose: Purpose,
+}
+
+/// What a heavy change does with its message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It is parked after a failure.
+    Retry,
+    /// It becomes a dead letter.
+    GiveUp,
+    /// It is urgent, and is parked ahead of the read position.
+    Overtake,
+    /// It is parked because it waits for its key.
+    Spill,
 }
 
 /// The size of `writes` as the key space counts it.
@@ -82,7 +92,7 @@ impl Ledger {
     /// Queues the change of the next verdict, which needs space.
     pub(super) fn push_heavy(&mut self, writes: Vec<Write>, heavy: Heavy) {
         let message = &heavy.message;
-        let key = message.key.clone().filter(|_| !heavy.parks);
+        let key = message.key.clone().filter(|_| heavy.purpose == Purpose::GiveUp);
         let ends = key.map(|key| (key, message.stamp));
         self.push(writes, Some(heavy), ends);
     }
@@ -92,7 +102,10 @@ impl Ledger {
         let changes = self.changes.get_or_insert_default();
         let bytes = size(&writes);
         changes.bytes += bytes;
-        changes.awaited |= ends.is_some() || heavy.as_ref().is_some_and(|heavy| heavy.unread);
+        changes.awaited |= ends.is_some()
+            || heavy
+                .as_ref()
+                .is_some_and(|heavy| matches!(heavy.purpose, Purpose::Overtake | Purpose::Spill));
         let queue = if heavy.is_some() { &mut changes.heavy } else { &mut changes.light };
         queue.push_back(Change { verdict: self.verdict_count, writes, bytes, heavy, ends });
     }
@@ -147,7 +160,7 @@ impl Changes {
     /// The messages that the running commit settles ahead of the read position.
     pub(super) fn underway_unread(&self) -> impl Iterator<Item = Stamp> {
         let heavy = self.underway.iter().filter_map(|change| change.heavy.as_ref());
-        heavy.filter(|heavy| heavy.unread).map(|heavy| heavy.message.stamp)
+        heavy.filter(|heavy| heavy.purpose == Purpose::Overtake).map(|heavy| heavy.message.stamp)
     }
 
     /// Takes the changes of the commit that succeeded.

@@ -8,15 +8,15 @@
 
 use super::{
     Ledger, Pending,
-    changes::{Change, Heavy},
+    changes::{Change, Heavy, Purpose},
 };
 use crate::{
     lanes::Key,
-    tables::{Attempts, is_urgent, stamped},
+    tables::{Attempts, is_urgent},
 };
 use bytes::Bytes;
 use outrigger_kernel::Mono;
-use outrigger_keyspace::{Record, Stamp, Write};
+use outrigger_keyspace::{Stamp, Write};
 
 /// A message in the tables of failed messages.
 #[derive(Clone, Debug)]
@@ -31,15 +31,14 @@ impl Ledger {
     /// Adds a message that was parked before a restart; it may be retried at `due`.
     pub(crate) fn restore(&mut self, stamp: Stamp, record: &Attempts, due: Mono) {
         let key = Some(&*record.key).filter(|key| !key.is_empty()).map(|key| self.lanes().key(key));
-        if let Some(key) = &key {
-            self.lanes().restore(key, stamp);
+        let bytes = usize::try_from(record.message_bytes).unwrap_or(usize::MAX);
+        match &key {
+            Some(key) if record.is_spilled() => return self.lanes().add_spilled(key, stamp, bytes),
+            Some(key) => self.lanes().restore(key, stamp),
+            None => {}
         }
-        let parked = Parked {
-            key,
-            failed: record.failed,
-            first_failed_ms: record.first_failed_ms,
-            bytes: usize::try_from(record.message_bytes).unwrap_or(usize::MAX),
-        };
+        let parked =
+            Parked { key, failed: record.failed, first_failed_ms: record.first_failed_ms, bytes };
         self.parked.insert(stamp, parked);
         self.parked_until.insert((due, stamp));
     }
@@ -48,6 +47,7 @@ impl Ledger {
     pub(crate) fn noticed(&mut self, notice: Bytes, message: Option<(Stamp, Attempts, Mono)>) {
         if let Some((stamp, record, due)) = message
             && !self.parked.contains_key(&stamp)
+            && !record.is_spilled()
         {
             self.restore(stamp, &record, due);
         }
@@ -76,7 +76,7 @@ impl Ledger {
         }
         message.failed = failed;
         self.block(&message);
-        self.push_heavy(writes, Heavy { message, due: or_else, parks: false, unread: false });
+        self.push_heavy(writes, Heavy { message, due: or_else, purpose: Purpose::GiveUp });
     }
 
     /// Parks `message` after the failure in `record`; it may be retried at `due`.
@@ -92,26 +92,18 @@ impl Ledger {
         record.first_failed_ms = parked.first_failed_ms;
         record.message_bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         record.key = message.key.as_deref().unwrap_or_default().to_owned();
-        let put = |prefix, value| Write::Put {
-            key: stamped(prefix, message.stamp),
-            value,
-            expires_at: None,
-        };
-        let mut writes = vec![put(&self.keys.attempts, record.encode_record())];
+        let [attempts, copy] = self.keys.park(message.stamp, &record, message.value.clone());
         // The first failure is noted in the message.
-        if message.ordinal.is_some() || record.failed == 1 {
-            writes.push(put(&self.keys.parked, message.value.clone()));
-        }
+        let needs_copy = message.ordinal.is_some() || record.failed == 1;
+        let writes = if needs_copy { vec![attempts, copy] } else { vec![attempts] };
+        self.spill.is_worth_a_look = true;
         self.block(&message);
-        self.push_heavy(writes, Heavy { message, due, parks: true, unread: false });
+        self.push_heavy(writes, Heavy { message, due, purpose: Purpose::Retry });
     }
 
     fn unpark(&mut self, stamp: Stamp) -> Vec<Write> {
         self.parked.remove(&stamp);
-        vec![
-            Write::Delete { key: stamped(&self.keys.attempts, stamp) },
-            Write::Delete { key: stamped(&self.keys.parked, stamp) },
-        ]
+        self.keys.unpark(stamp).into()
     }
 
     /// Requeues the deferred messages that are due, and returns up to `limit` due parked messages, of up to `bytes`
@@ -190,31 +182,44 @@ impl Ledger {
     pub(crate) fn refused(&mut self, all: bool) {
         self.cursor_dirty |= self.cursor_underway;
         for heavy in self.changes.get_or_insert_default().back(all) {
-            if heavy.unread {
-                self.stays_in_log(heavy.message.stamp);
-                continue;
+            match heavy.purpose {
+                Purpose::Overtake => self.stays_in_log(heavy.message.stamp),
+                Purpose::Spill => self.spill_refused(heavy.message),
+                Purpose::Retry | Purpose::GiveUp => self.defer(heavy.message, heavy.due),
             }
-            let (mut message, due) = (heavy.message, heavy.due);
-            if message.ordinal.is_some() {
-                self.parked.remove(&message.stamp);
-                if message.deferred.is_none() {
-                    message.deferred = Some(message.value.len());
-                    self.deferred.0 += 1;
-                    self.deferred.1 += message.value.len();
-                }
-                self.deferred_until.insert((due, message.stamp), message);
-            } else {
-                let (failed, bytes) = (message.failed, message.value.len());
-                let parked = Parked { failed, first_failed_ms: 0, bytes, key: message.key };
-                self.parked.entry(message.stamp).or_insert(parked).failed = failed;
-                self.parked_until.insert((due, message.stamp));
+        }
+    }
+
+    /// Has `message` retried at `due`, although its failure is not stored.
+    fn defer(&mut self, mut message: Pending, due: Mono) {
+        if message.ordinal.is_some() {
+            self.parked.remove(&message.stamp);
+            if message.deferred.is_none() {
+                message.deferred = Some(message.value.len());
+                self.deferred.0 += 1;
+                self.deferred.1 += message.value.len();
             }
+            self.deferred_until.insert((due, message.stamp), message);
+        } else {
+            let failed = message.failed;
+            let parked =
+                Parked { failed, first_failed_ms: 0, bytes: message.value.len(), key: message.key };
+            self.parked.entry(message.stamp).or_insert(parked).failed = failed;
+            self.parked_until.insert((due, message.stamp));
         }
     }
 
     /// Settles a parked message by deleting its rows.
     pub(super) fn settle_parked(&mut self, message: &Pending) {
         let writes = self.unpark(message.stamp);
+        if let Some(key) = &message.key
+            && self.lanes().is_next_parked(key)
+        {
+            // Deletes are committed in their order, so the next message cannot be settled without this one.
+            self.push_light(writes, None);
+            let turn = self.lanes().done(key);
+            return self.follow(turn);
+        }
         self.block(message);
         self.push_light(writes, message.key.clone().map(|key| (key, message.stamp)));
     }
@@ -225,16 +230,15 @@ impl Ledger {
             let turn = self.lanes().unblock(&key, stamp);
             self.follow(turn);
         }
-        let Some(heavy) = change.heavy else { return };
-        if heavy.unread {
-            self.overtook(heavy.message);
-            return;
+        let Some(Heavy { message, due, purpose }) = change.heavy else { return };
+        if let Some(ordinal) = message.ordinal {
+            self.settle_in_log(ordinal, &message);
         }
-        if let Some(ordinal) = heavy.message.ordinal {
-            self.settle_in_log(ordinal, &heavy.message);
-        }
-        if heavy.parks {
-            self.parked_until.insert((heavy.due, heavy.message.stamp));
+        match purpose {
+            Purpose::Retry => drop(self.parked_until.insert((due, message.stamp))),
+            Purpose::Overtake => self.overtook(message),
+            Purpose::Spill => self.spill_committed(&message),
+            Purpose::GiveUp => {}
         }
     }
 }

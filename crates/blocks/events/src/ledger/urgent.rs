@@ -3,14 +3,17 @@
 //! Each is parked like a failed message, and settled in the log by the same commit; it is then delivered next. The
 //! reader later skips its position, as it skips any run that was settled before a restart.
 
-use super::{Ledger, Parked, Pending, changes::Heavy};
+use super::{
+    Ledger, Parked, Pending,
+    changes::{Heavy, Purpose},
+};
 use crate::{
     limits::OVERTAKING_MAX,
-    tables::{Attempts, Span, stamped},
+    tables::{Attempts, Span},
 };
 use bytes::Bytes;
 use outrigger_kernel::Mono;
-use outrigger_keyspace::{Record, Stamp, Write};
+use outrigger_keyspace::Stamp;
 
 impl Ledger {
     /// How many more urgent messages may be parked ahead of the read position.
@@ -30,12 +33,7 @@ impl Ledger {
         self.overtaking += 1;
         let message_bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let record = Attempts { message_bytes, ..Attempts::default() };
-        let put =
-            |prefix, value| Write::Put { key: stamped(prefix, stamp), value, expires_at: None };
-        let writes = vec![
-            put(&self.keys.attempts, record.encode_record()),
-            put(&self.keys.parked, value.clone()),
-        ];
+        let writes = self.keys.park(stamp, &record, value.clone()).into();
         let message = Pending {
             stamp,
             ordinal: None,
@@ -46,7 +44,7 @@ impl Ledger {
             urgent: true,
             value,
         };
-        self.push_heavy(writes, Heavy { message, due: now, parks: true, unread: true });
+        self.push_heavy(writes, Heavy { message, due: now, purpose: Purpose::Overtake });
     }
 
     /// Queues an urgent message whose copy was committed.

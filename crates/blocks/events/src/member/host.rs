@@ -214,6 +214,10 @@ impl Consumer for Member {
             verdicts.await
         })
     }
+
+    fn start_order(&self) -> Option<&crate::StartOrder> {
+        Some(&crate::StartOrder(()))
+    }
 }
 
 impl Survivor for Member {

@@ -9,10 +9,8 @@ use super::{
 };
 use crate::{
     consumers::Subscriber,
-    dispatch::{
-        adoption::Survivor,
-        deliveries::{Command, commands},
-    },
+    delivery::{Command, commands},
+    dispatch::adoption::Survivor,
     subscription::{Left, SubscriptionHandle},
     tables::GroupKeys,
 };

@@ -4,7 +4,7 @@ use super::{read_claim, unsettled::Unsettled};
 use crate::{
     broker::Shared,
     consumers::Consumer,
-    dispatch::deliveries::Command,
+    delivery::Command,
     error::{StoreError, SubscribeError},
     subscription::{Left, SubscribeOptions, SubscriptionHandle},
     tables::GroupKeys,

@@ -3,10 +3,8 @@
 use crate::{
     StartOrder,
     consumers::{Consumer, Delivery, Verdict},
-    dispatch::{
-        adoption::{Offer, Survivor},
-        deliveries::outcome_of,
-    },
+    delivery::outcome_of,
+    dispatch::adoption::{Offer, Survivor},
 };
 use bytes::Bytes;
 use futures_util::{

@@ -128,6 +128,9 @@ pub(super) struct Join {
     app: String,
     #[prost(string, tag = "16")]
     version: String,
+    /// See [`SubscribeOptions::skipping`].
+    #[prost(bool, tag = "17")]
+    may_skip: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -207,6 +210,7 @@ impl Join {
             survivor: Some(survivor.id()),
             app: options.instance_of.0.clone(),
             version: options.instance_of.1.clone(),
+            may_skip: options.may_skip(),
             offer,
         }
     }
@@ -239,7 +243,7 @@ impl Join {
         };
         // The consumer decides in its own process which responses are failures.
         let matching = Matching::default();
-        SubscribeOptions {
+        let options = SubscribeOptions {
             max_in_flight: self.max_in_flight,
             batch: (self.batch_messages > 0).then_some(batch),
             retry: Retry { backoff, max_retries: self.max_retries, matching },
@@ -247,7 +251,8 @@ impl Join {
             delivery_timeout: Some(Duration::from_nanos(self.delivery_timeout_ns)),
             instance_of: (self.app, self.version),
             ..SubscribeOptions::new(self.topic, self.group)
-        }
+        };
+        if self.may_skip { options.skipping() } else { options }
     }
 }
 

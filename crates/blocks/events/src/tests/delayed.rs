@@ -177,7 +177,7 @@ async fn a_refused_message_delays_only_its_key() {
     let (broker, due) = (remote.open(&setup), Some(setup.world.wall().plus(SECOND)));
     let all = [("k", "bad"), ("k", "behind"), ("", "bad"), ("", "a"), ("j", "b"), ("l", "c")];
     publish(&setup, &broker, "t", all.map(|(key, text)| keyed(key, text, due)).to_vec()).await;
-    setup.pass(60 * SECOND).await;
+    setup.pass(15 * SECOND).await;
     let mut passed = remote.texts();
     passed.sort();
     assert_eq!(passed, ["a", "b", "c"]);

@@ -225,3 +225,51 @@ async fn names_are_checked() {
         assert_eq!(refused.unwrap_err().to_string(), message);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_temporary_group_ends_with_its_process() {
+    let setup = Setup::new();
+    let machine = super::machine::Machine::over(
+        setup.world.clone(),
+        setup.engine.clone(),
+        setup.settings.clone(),
+    );
+    let recorder = Recorder::acks(&setup);
+    let mut brokers = Vec::new();
+    for name in ["lives", "stops", "dies"] {
+        let broker = machine.start(name);
+        broker.set_temporary_group("app", Some(name));
+        drop(subscribe(&broker, options("t", name), &recorder).await);
+        brokers.push(broker);
+    }
+    let observer = machine.start("observer");
+    let groups_after = async |seconds| {
+        setup.pass(Duration::from_secs(seconds)).await;
+        Vec::from_iter(
+            observer.stats().await.unwrap().remove(0).groups.into_iter().map(|it| it.group),
+        )
+    };
+    assert_eq!(groups_after(600).await, ["dies", "lives", "stops"]);
+    brokers[1].close(Duration::ZERO).await;
+    machine.kill("dies");
+    brokers.pop();
+    assert_eq!(groups_after(0).await, ["dies", "lives"]);
+    assert_eq!(groups_after(90).await, ["lives"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_at_the_end_skips_only_a_history_that_had_a_reader() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    broker.keep_handled(crate::KeepHandled { time: Duration::MAX, ..Default::default() });
+    setup.publish(&broker, "t", &["old"]).await;
+    for (group, expected) in [("first", &["old", "first"][..]), ("second", &["second"])] {
+        let recorder = Recorder::acks(&setup);
+        broker.register_at_end("t", group, broker.space().world().wall()).await.unwrap();
+        setup.publish(&broker, "t", &[group]).await;
+        let _handle = subscribe(&broker, options("t", group), &recorder).await;
+        setup.pass(Duration::from_secs(5)).await;
+        assert_eq!(recorder.texts(), expected);
+        assert_eq!(setup.lag(&broker, "t", group).await.0, 0);
+    }
+}

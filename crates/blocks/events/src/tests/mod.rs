@@ -26,6 +26,7 @@ mod redrive;
 mod relay;
 mod replay;
 mod restart;
+mod spilling;
 mod sweeping;
 mod urgent;
 

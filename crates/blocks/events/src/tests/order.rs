@@ -475,29 +475,3 @@ async fn a_batch_has_many_of_one_key() {
     assert!(handle.stop(LONG).await.settled);
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
 }
-
-/// The waiting messages of its key reach their limit, so nothing new is read until it is given up.
-#[tokio::test(start_paused = true)]
-async fn too_many_waiting_for_one_key_block_the_group() {
-    let mut setup = Setup::new();
-    setup.settings.window_messages = 4;
-    setup.settings.held_max = 10;
-    let broker = setup.broker();
-    let mut all = keyed("k", &numbers(40));
-    all.insert(8, message("early"));
-    all.push(message("late"));
-    broker.publish("t", all, setup.soon()).await.unwrap();
-    let recorder = Recorder::new(&setup, |seen| {
-        if seen.text == "0" { Verdict::retry("never") } else { Verdict::Ack }
-    });
-    let asked = SubscribeOptions { max_in_flight: 10, ..options("t", "g") };
-    let _handle = subscribe(&broker, asked, &recorder).await;
-    setup.pass(Duration::from_millis(2_500)).await;
-    assert_eq!(recorder.texts(), ["0", "early", "0", "0"]);
-    setup.pass(Duration::from_secs(10)).await;
-    let mut texts = recorder.texts().split_off(5);
-    assert!(texts.contains(&"late".to_owned()));
-    texts.retain(|text| text != "late");
-    assert_eq!(texts, numbers(40)[1..]);
-    assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
-}

@@ -143,7 +143,7 @@ async fn a_refused_message_holds_back_only_its_key() {
     for text in &behind {
         commit("k", text).await;
     }
-    setup.pass(Duration::from_secs(60)).await;
+    setup.pass(Duration::from_secs(5)).await;
     let mut texts = numbers(300);
     for text in &texts {
         commit("j", text).await;
@@ -178,4 +178,42 @@ async fn messages_reach_the_broker_of_their_app_also_after_its_topic_has_changed
     *remotes[1].failing.lock().unwrap() = "nothing";
     setup.pass(Duration::from_secs(5)).await;
     assert_eq!([remotes[0].texts(), remotes[1].texts()], [["0"; 3], ["1"; 3]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_stays_refused_becomes_a_dead_letter_that_can_be_edited() {
+    use crate::{DeadLetterAction, Filter, relay::REFUSED_TOPIC};
+    let setup = Setup::new();
+    let remote = Remote::new(&setup, Duration::ZERO);
+    *remote.failing.lock().unwrap() = "bad";
+    let to = AnyBroker::External(remote.open(&setup));
+    let relay = Relay::start(setup.broker(), ("app", "t"), to.clone()).unwrap();
+    let both = ["bad", "behind"].map(|text| NewMessage { key: "k".to_owned(), ..message(text) });
+    setup.space().write(relay.plan(both.into()).await.unwrap()).await.unwrap();
+    let all = Filter::default();
+    let redrive = async |text: &'static str| {
+        let letters = to
+            .dead_letter_store()
+            .unwrap()
+            .dead_letters(REFUSED_TOPIC, &all, 9)
+            .await
+            .unwrap()
+            .letters;
+        assert_eq!(
+            Vec::from_iter(letters.iter().map(|it| (&*it.notes.cause, &*it.notes.topic))),
+            [("refused", "t")]
+        );
+        let paced = DeadLetterAction::Redrive {
+            delay: Duration::from_secs(1),
+            pause: Duration::ZERO,
+            data: Some(text.into()),
+        };
+        assert_eq!(to.settle_dead_letters(REFUSED_TOPIC, &all, 9, &paced).await.unwrap().moved, 1);
+        setup.pass(Duration::from_secs(30)).await;
+    };
+    setup.pass(Duration::from_secs(8 * 86_400)).await;
+    assert_eq!(remote.texts(), ["behind"]);
+    redrive("bad").await;
+    redrive("fixed").await;
+    assert_eq!(remote.texts(), ["behind", "fixed"]);
 }

@@ -1,10 +1,10 @@
-//! Publishes the stored announcements of an app, and deletes them. One process does that; the event ids make a repetition harmless.
+//! Gives the stored announcements of an app to the relay, and deletes them. One process does that; the event ids make a repetition harmless.
 
 use super::actions::{event, lineage, trace_below};
 use crate::facts::parsed;
 use futures_util::future::join_all;
 use outrigger_events::api::Topic;
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::Wall;
 use outrigger_keyspace::{KeyRange, Level, Space, Stamp, StoreFault, Write};
 use outrigger_resources::json::Json;
 use outrigger_server::{
@@ -20,8 +20,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 const PAGE: Limit = Limit { rows: 256, bytes: 4 << 20 };
-/// The timeout of a publish, and the pause after one that has failed.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after a publish that has failed.
 const PAUSE: Duration = Duration::from_secs(1);
 
 type Stored = Row<(String, Stamp), Announcement>;
@@ -134,7 +133,6 @@ async fn publish(host: &Host, Announcement { id, instance }: &Announcement) -> R
         event(&data, (&event_id, &instance.first_run), &attributes),
         instance.destination.clone().unwrap_or_default(),
     );
-    let (trace, deadline) =
-        (trace_below(host, instance.trace.as_ref()), Deadline::after(&*host.world, TIMEOUT));
-    Topic::find(host, &to.pubsub, &to.topic)?.publish(event, &trace, deadline).await
+    let trace = trace_below(host, instance.trace.as_ref());
+    Topic::find(host, &to.pubsub, &to.topic)?.relay(event, &trace).await
 }

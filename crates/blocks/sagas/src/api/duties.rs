@@ -3,10 +3,10 @@
 use super::{actions::HostActions, announcer, schedules, topics};
 use crate::Sagas;
 use futures_util::future::join_all;
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::Space;
 use outrigger_resources::saga::{TopicName, Trigger};
-use outrigger_server::Host;
+use outrigger_server::{Host, calls::presence};
 use outrigger_workflow::{Destination, Workflows};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,6 +27,7 @@ pub(super) enum Duty {
         name: String,
         suffix: String,
         trigger: Box<Trigger>,
+        reads_history: bool,
     },
     Replies(TopicName),
 }
@@ -38,6 +39,8 @@ pub(super) struct Stages {
     pub(super) ready: CancellationToken,
     pub(super) stop: CancellationToken,
     ended: CancellationToken,
+    /// When it was started, together with the other tasks of the same reload.
+    pub(super) since: Wall,
 }
 
 /// The sagas of an app, and its tasks.
@@ -119,10 +122,13 @@ impl Duties {
         replies.extend(self.sagas.reply_topics().borrow().iter().flatten().cloned());
         let mut duties: Vec<_> = replies.into_iter().map(Duty::Replies).collect();
         for document in documents {
-            duties.extend(document.triggers.iter().map(|(own, trigger)| Duty::Trigger {
-                name: document.head.name.clone(),
-                suffix: if own.is_empty() { String::new() } else { format!("--{own}") },
-                trigger: trigger.clone().into(),
+            duties.extend(document.triggers.iter().enumerate().map(|(index, (own, trigger))| {
+                Duty::Trigger {
+                    name: document.head.name.clone(),
+                    suffix: if own.is_empty() { String::new() } else { format!("--{own}") },
+                    trigger: trigger.clone().into(),
+                    reads_history: document.reads_history(index),
+                }
             }));
         }
         duties
@@ -138,6 +144,7 @@ impl Duties {
     /// Starts the tasks that are missing. Returns the tokens that tell when those are ready.
     fn reconcile(&self, host: &Arc<Host>) -> Vec<CancellationToken> {
         let (mut running, mut ready) = (self.running(), Vec::new());
+        let since = host.world.wall();
         for duty in self.wanted(host) {
             // While a reload is under way, the saga of a new trigger may not be defined yet.
             let is_saga = |name: &String| {
@@ -151,20 +158,17 @@ impl Duties {
             if is_early || running.iter().any(|(known, _)| *known == duty) {
                 continue;
             }
-            let stages = Stages { stop: self.stopping.child_token(), ..Stages::default() };
+            let stages = Stages { stop: self.stopping.child_token(), since, ..Stages::default() };
             running.push((duty.clone(), stages.clone()));
             ready.push(stages.ready.clone());
             let (host, space) = (Arc::clone(host), self.sagas.space().clone());
             self.sagas.spawn(async move {
                 match &duty {
-                    Duty::Trigger { name, suffix, trigger }
-                        if matches!(**trigger, Trigger::Schedule { .. }) =>
-                    {
-                        let running =
-                            schedules::run((&host, &space), (name, suffix), trigger, &stages.ready);
-                        stages.stop.run_until_cancelled(Box::pin(running)).await;
+                    Duty::Trigger { .. } => {
+                        run_unless_on_standby(&host, &space, &duty, &stages).await
                     }
-                    _ => topics::run(&host, &duty, &stages).await,
+                    // A reply goes to its instance, whichever version runs that.
+                    Duty::Replies(_) => topics::run(&host, &duty, &stages).await,
                 }
                 stages.ended.cancel();
             });
@@ -189,5 +193,37 @@ impl Duties {
         let (world, ending) =
             (&*host.world, join_all(ended.iter().map(CancellationToken::cancelled)));
         drop(within(world, Deadline::after(world, PATIENCE), ending).await);
+    }
+}
+
+/// Serves a trigger, except while a rollout holds this version back. It does not even subscribe then: a new group would collect
+/// the events that the other version's trigger handles meanwhile.
+async fn run_unless_on_standby(host: &Arc<Host>, space: &Space, duty: &Duty, stages: &Stages) {
+    let mut standby = presence::standby(host).await;
+    let mut until_standby_is = async |wanted| drop(standby.wait_for(|it| *it == wanted).await);
+    while !stages.stop.is_cancelled() {
+        if *host.standby.borrow() {
+            stages.ready.cancel();
+            stages.stop.run_until_cancelled(until_standby_is(false)).await;
+            continue;
+        }
+        let turn = Stages { stop: stages.stop.child_token(), ..stages.clone() };
+        let ending = async {
+            turn.stop.run_until_cancelled(until_standby_is(true)).await;
+            turn.stop.cancel();
+        };
+        tokio::join!(ending, Box::pin(run_trigger(host, space, duty, &turn)));
+    }
+}
+
+async fn run_trigger(host: &Arc<Host>, space: &Space, duty: &Duty, stages: &Stages) {
+    match duty {
+        Duty::Trigger { name, suffix, trigger, .. }
+            if matches!(**trigger, Trigger::Schedule { .. }) =>
+        {
+            let running = schedules::run((host, space), (name, suffix), trigger, &stages.ready);
+            stages.stop.run_until_cancelled(Box::pin(running)).await;
+        }
+        _ => topics::run(host, duty, stages).await,
     }
 }

@@ -41,7 +41,7 @@ pub(super) async fn sweep(host: Arc<Host>, space: Space) {
             let snapshot = space.snapshot(Level::Linearizable).await?;
             let mut rows = Scan::new(&*snapshot, &SCHEDULES, all.clone()).rows().await?;
             for duty in duties.wanted(&host) {
-                if let Duty::Trigger { name, suffix, trigger } = duty
+                if let Duty::Trigger { name, suffix, trigger, .. } = duty
                     && let Trigger::Schedule { schedule, .. } = *trigger
                 {
                     rows.retain(|row| row.key != row_of(&host, (&name, &suffix), &schedule));

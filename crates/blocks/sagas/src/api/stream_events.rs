@@ -18,19 +18,11 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// Where an event of a stream comes from.
 pub(super) struct StreamEvent {
-    stream: String,
-    published_at: Wall,
+    pub(super) stream: String,
+    pub(super) published_at: Wall,
 }
 
 impl StreamEvent {
-    /// `None` if `event` belongs to no stream.
-    pub(super) fn of(event: &Json, published_at: Wall) -> Option<Self> {
-        if event["streamversion"].is_null() {
-            return None;
-        }
-        Some(Self { stream: event["subject"].clone().into_text(), published_at })
-    }
-
     /// Starts its instance of the saga or workflow `name`, unless it has one.
     pub(super) async fn start(
         &self,

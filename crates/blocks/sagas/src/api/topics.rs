@@ -8,7 +8,8 @@ use crate::engine::short_hash;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
-    Consumer, Delivery, SubscribeOptions, SubscriptionHandle, Verdict, api::PubsubComponent,
+    AnyBroker, Consumer, Delivery, EventIdentity, SubscribeOptions, SubscriptionHandle, Verdict,
+    api::{HandledBy, PubsubComponent, in_process, retry_policy},
 };
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_resources::{
@@ -29,6 +30,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How many events of a topic are handled at once.
 const IN_FLIGHT: u32 = 64;
+/// The type of the event that tells of the deletion of a stream.
+const STREAM_DELETED: &str = "outrigger.stream.deleted";
 /// The longest id of an event that an instance passes on.
 const ID_BYTES_MAX: usize = 1_024;
 /// The pause before another attempt to subscribe, and how long the events in flight have at a stop.
@@ -42,7 +45,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
             "" | "default" => (topic, "saga-replies".to_owned(), None),
             namespace => (topic, format!("{namespace}--saga-replies"), None),
         },
-        Duty::Trigger { name, suffix, trigger } => {
+        Duty::Trigger { name, suffix, trigger, .. } => {
             let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
             (topic, format!("{name}{suffix}"), dead_letter_topic.clone())
         }
@@ -53,7 +56,8 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
         Arc::new(Reader { host: Arc::clone(host), duty: duty.clone(), stop: stages.stop.clone() });
     let mut problem = None;
     while !stages.stop.is_cancelled() {
-        let subscribing = subscribe(&reader, find(), topic, (&purpose, dead_letter_topic.clone()));
+        let subscribing =
+            subscribe(&reader, find(), topic, (&purpose, dead_letter_topic.clone()), stages.since);
         let Some(subscribed) = stages.stop.run_until_cancelled(subscribing).await else { return };
         let (component, handle) = match subscribed {
             Ok(subscribed) => subscribed,
@@ -87,6 +91,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
         stages.ready.cancel();
         let is_same = |new: Arc<PubsubComponent>| {
             new.broker.is(&component.broker)
+                && new.inbound.retry == component.inbound.retry
                 && (&new.consumer_group, &new.scopes)
                     == (&component.consumer_group, &component.scopes)
         };
@@ -107,6 +112,7 @@ async fn subscribe(
     component: Option<Arc<PubsubComponent>>,
     TopicName { pubsub, topic }: &TopicName,
     (purpose, dead_letter_topic): (&str, Option<String>),
+    since: Wall,
 ) -> Result<(Arc<PubsubComponent>, SubscriptionHandle), String> {
     let app = &*reader.host.app_id;
     let component =
@@ -116,14 +122,31 @@ async fn subscribe(
             "the scopes of the component do not allow the app to subscribe to it".to_owned()
         );
     }
-    // Several apps may have the same `consumerID`.
-    let group = match &component.consumer_group {
-        own if own == app => format!("{app}--{purpose}"),
-        shared => format!("{shared}--{app}--{purpose}"),
+    let embedded = match &component.broker {
+        AnyBroker::Embedded(broker) => Some(broker),
+        AnyBroker::External(_) => None,
     };
-    let (app, plain) = (component.app.clone(), SubscribeOptions::new(topic, group));
-    let options = SubscribeOptions { max_in_flight: IN_FLIGHT, dead_letter_topic, app, ..plain };
-    let handle = component.broker.subscribe(options, Arc::clone(reader) as _).await;
+    // Several apps may have the same `consumerID`. One that ends with the runtime would lose the events of each restart.
+    let own = &component.consumer_group;
+    let group = if own == app || embedded.is_some_and(|broker| broker.is_temporary(own)) {
+        format!("{app}--{purpose}")
+    } else {
+        format!("{own}--{app}--{purpose}")
+    };
+    if let (Some(broker), Duty::Trigger { reads_history: false, .. }) = (embedded, &reader.duty) {
+        broker.register_at_end(topic, &group, since).await.map_err(|error| error.to_string())?;
+    }
+    let mut options = SubscribeOptions::new(topic, group).skipping();
+    options.max_in_flight = IN_FLIGHT;
+    options.app.clone_from(&component.app);
+    // Without a dead-letter topic, the policy's limit on retries would lose events whenever the store is down.
+    if dead_letter_topic.is_some() {
+        options.retry = retry_policy(&component, true);
+    }
+    options.dead_letter_topic = dead_letter_topic;
+    let consumer =
+        in_process(&reader.host, &component, topic, Arc::clone(reader) as _, HandledBy::Runtime);
+    let handle = component.broker.subscribe(options, consumer).await;
     Ok((component, handle.map_err(|error| error.to_string())?))
 }
 
@@ -140,7 +163,7 @@ impl Consumer for Reader {
             match &self.duty {
                 _ if self.stop.is_cancelled() => Verdict::Release,
                 Duty::Replies(_) => self.reply(&event).await,
-                Duty::Trigger { name, suffix, trigger } => {
+                Duty::Trigger { name, suffix, trigger, .. } => {
                     self.start((name, suffix), trigger, event, delivery.published_at).await
                 }
             }
@@ -201,14 +224,23 @@ impl Reader {
         };
         let text = |name: &str| event[name].clone().into_text();
         let (host, scope) = (&self.host, Json::from(json!({})).with("event", event.clone()));
-        match when.as_ref().map_or(Ok(true), |when| when.holds(&scope)) {
+        // The deletion of a stream starts an instance only if `when` asks for it.
+        match when
+            .as_ref()
+            .map_or_else(|| Ok(text("type") != STREAM_DELETED), |when| when.holds(&scope))
+        {
             Ok(true) => {}
             Ok(false) => return Verdict::Ack,
             Err(why) => return unusable(why),
         }
         // With an `id` of its own, the trigger decides which events are the same.
-        let of_stream = if id.is_none() { StreamEvent::of(&event, published_at) } else { None };
-        let parts = [text("topic"), text("source"), text("id"), suffix.to_owned()];
+        let identity = EventIdentity::of(&event);
+        let of_stream = if id.is_none() {
+            identity.stream.map(|stream| StreamEvent { stream, published_at })
+        } else {
+            None
+        };
+        let parts = [identity.topic, identity.source, identity.id, suffix.to_owned()];
         let default_id =
             || Ok(format!("{name}-{}", short_hash(parts.each_ref().map(String::as_bytes))));
         let id = id.as_ref().map_or_else(default_id, |id| id.text(&scope));
@@ -227,12 +259,7 @@ impl Reader {
             None,
             host.settings.sampling_rate.get(),
         );
-        let ids = [(names::CORRELATION_ID, names::CORRELATION_ID), (names::CAUSATION_ID, "id")];
-        let tags = ids.map(|(tag, attribute)| (tag.to_owned(), event[attribute].clone()));
-        let tags = tags.into_iter().filter(|(_, id)| !id.is_null());
-        let tags =
-            tags.map(|(tag, id)| (tag, id.into_text())).filter(|(_, id)| id.len() <= ID_BYTES_MAX);
-        let tags = tags.collect();
+        let tags = tags_of(&event);
         let started = match of_stream {
             Some(event) => Box::pin(event.start(host, &trace, (name, id), &input, tags)).await,
             None => start(host, &trace, (name, id), &input, tags).await.map(drop),
@@ -240,9 +267,24 @@ impl Reader {
         match started {
             Ok(()) => Verdict::Ack,
             Err(fault) if fault.is_refusal() => unusable(fault.message().to_owned()),
+            // Like an app that is down, a store that is down must not use up the retries of the event.
+            Err(_) if dead_letter_topic.is_some() => {
+                self.stop.run_until_cancelled(host.world.sleep(PAUSE)).await;
+                Verdict::Release
+            }
             Err(fault) => Verdict::retry(fault.message()),
         }
     }
+}
+
+/// The tags by which an instance names the event that has started it.
+fn tags_of(event: &Json) -> BTreeMap<String, String> {
+    [(names::CORRELATION_ID, names::CORRELATION_ID), (names::CAUSATION_ID, "id")]
+        .into_iter()
+        .filter(|(_, attribute)| !event[*attribute].is_null())
+        .map(|(tag, attribute)| (tag.to_owned(), event[attribute].clone().into_text()))
+        .filter(|(_, id)| id.len() <= ID_BYTES_MAX)
+        .collect()
 }
 
 /// What a start has found.

@@ -107,7 +107,7 @@ impl<'a> Transaction<'a> {
         trace: &Trace,
         deadline: Deadline,
     ) -> Result<(), Fault> {
-        let Self { store, mut changes, mut also, events, projections } = self;
+        let Self { store, changes, mut also, events, projections } = self;
         let is_set = |key: &String| events.iter().any(|event| event.key == *key);
         if let Some(key) = projections.keys().find(|key| !is_set(key)) {
             let key = store.logical_key(key);
@@ -127,24 +127,19 @@ impl<'a> Transaction<'a> {
         let mut messages = topic.messages(events, trace).await?;
         messages.iter_mut().zip(additions).for_each(|(message, added)| added.apply(message));
         topic.check(&messages).await?;
-        let mut record = None;
-        match (store.space(), &outbox.publisher) {
-            (None, Some(publisher)) => {
-                let (change, pending) =
-                    publisher.pack(messages, changes.first().map_or("", Change::key));
-                changes.push(change);
-                record = Some(pending);
-            }
-            (space, _) => also.extend(topic.plan(messages, space, outbox.relay.as_ref()).await?),
-        }
         let started = store.host().world.mono();
-        let result = store.apply_with(TRANSACT, changes, fences, also, deadline).await;
+        let result = match (store.space(), &outbox.publisher) {
+            (None, Some(publisher)) => {
+                let apply =
+                    |all| store.apply_with(TRANSACT, all, fences.clone(), also.clone(), deadline);
+                Box::pin(publisher.commit(&changes, &messages, deadline, apply)).await
+            }
+            (space, _) => {
+                also.extend(topic.plan(messages, space, outbox.relay.as_ref()).await?);
+                store.apply_with(TRANSACT, changes, fences, also, deadline).await
+            }
+        };
         topic.planned(&types, trace, started, &result);
-        match (&result, record) {
-            (Ok(()), Some(record)) => record.committed(),
-            (Err(fault), Some(record)) if fault.http().is_client_error() => record.refused(),
-            _ => {}
-        }
         result
     }
 }

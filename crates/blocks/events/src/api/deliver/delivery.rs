@@ -30,6 +30,7 @@ use crate::{
     },
     consumers::BULK_BYTES_MAX,
     deliver_until,
+    delivery::EXPIRED,
     metrics::{self, Outcome},
 };
 use bytes::Bytes;
@@ -56,6 +57,7 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+const NO_STATUS: &str = "the app returned no status for it";
 /// What an entry of a bulk takes besides its event and metadata, at most.
 const ENTRY_BYTES: usize = 256;
 /// The most by which our timeout precedes the dispatcher's.
@@ -93,6 +95,29 @@ pub struct DeliveryTarget {
 }
 
 impl DeliveryTarget {
+    /// Whether `topic` may have an upcast step. Only then are its events parsed for their version.
+    fn may_upcast(&self, topic: &str) -> bool {
+        self.schemas.as_ref().is_some_and(|checker| checker.may_upcast(topic))
+    }
+
+    /// Upcasts the events of `batch`, up to the first for which that fails. Returns its index and its verdict.
+    pub(super) async fn upcast(
+        &self,
+        topic: &str,
+        batch: &mut [Delivery],
+    ) -> Option<(usize, Verdict)> {
+        if !self.may_upcast(topic) || !batch.iter().any(has_version) {
+            return None;
+        }
+        let subject = self.schemas.as_ref()?.subject(topic).await.transpose()?;
+        // A failed lookup holds up only events with a version. After a good one, `upcast` looks for it anyway.
+        let mut affected =
+            batch.iter_mut().enumerate().filter(|(_, one)| subject.is_ok() || has_version(one));
+        affected.find_map(|(index, delivery)| {
+            Some((index, upcast(subject.as_deref(), delivery).err()?))
+        })
+    }
+
     /// The options with which this instance takes part in `subscription`.
     pub(super) fn options(
         &self,
@@ -127,31 +152,21 @@ pub(super) struct TopicConsumer {
 impl Consumer for TopicConsumer {
     fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
-            // The cache is asked first, so that events are parsed here only if their topic may have an upcast step.
-            let schemas = self.target.schemas.as_ref().filter(|it| it.may_upcast(&self.key.1));
-            let Some(checker) = schemas.filter(|_| batch.iter().any(has_version)) else {
+            if !self.target.may_upcast(&self.key.1) {
                 return self.forward(batch).await;
-            };
-            let subject = checker.subject(&self.key.1).await.transpose();
-            let failure = subject.and_then(|subject| {
-                // A failed lookup holds up only events with a version. After a good one, `upcast` looks for it anyway.
-                let all = batch.iter_mut().enumerate();
-                let mut affected = all.filter(|(_, one)| subject.is_ok() || has_version(one));
-                affected.find_map(|(index, delivery)| {
-                    Some((index, upcast(subject.as_deref(), delivery).err()?))
-                })
-            });
-            deliver_until(batch, failure, |batch| self.forward(batch)).await
+            }
+            let failure = Box::pin(self.target.upcast(&self.key.1, &mut batch)).await;
+            Box::pin(deliver_until(batch, failure, |batch| self.forward(batch))).await
         })
     }
 
     fn start_order(&self) -> Option<&StartOrder> {
-        self.listeners.as_ref().map(|listeners| &listeners.start_order)
+        self.listeners.as_ref().map(|_| &StartOrder(()))
     }
 
     fn record_expired(&self, data: &Bytes) -> bool {
         let topic = (&*self.key.0, &*self.key.1);
-        observed::undelivered(&self.target.metrics, topic, data, observed::EXPIRED);
+        observed::undelivered(&self.target.metrics, topic, data, EXPIRED);
         true
     }
 }
@@ -170,7 +185,7 @@ impl TopicConsumer {
         let route = self.route.clone().or_else(|| self.streams.route(&self.key));
         let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
         match (route, listeners) {
-            (route, Some(listeners)) => listeners.judge(&self.target.world, route, batch).await,
+            (route, Some(listeners)) => listeners.judge(&*self.target.world, route, batch).await,
             (Some(route), None) => route.deliver(batch).await,
             (None, None) => Vec::new(),
         }
@@ -179,8 +194,13 @@ impl TopicConsumer {
 
 /// A protocol for sending events to an app.
 pub(super) trait Transport: Send + Sync + 'static {
-    /// Whether it sends headers; they are not built otherwise.
-    const HAS_HEADERS: bool = true;
+    /// Whether it calls the app. Only a call has headers, and can find the app away.
+    const IS_CALL: bool = true;
+
+    /// Whether its verdicts are those of the app's code, and so count for the app's statistics and rollouts.
+    fn reaches_app(&self) -> bool {
+        true
+    }
 
     /// The channel under whose concurrency limit it sends, if there is one.
     fn channel(&self) -> Option<&AppChannel> {
@@ -210,8 +230,26 @@ pub(super) struct AppConsumer<T> {
     pub(super) transport: T,
 }
 
+impl<T: Transport> AppConsumer<T> {
+    pub(super) async fn deliver_one(&self, delivery: Delivery) -> Verdict {
+        match self.context.open(delivery) {
+            Ok(event) => {
+                let mut verdicts =
+                    self.context.request(&self.transport, std::slice::from_ref(&event)).await;
+                verdicts.pop().unwrap_or_else(|| Verdict::retry(NO_STATUS))
+            }
+            Err(verdict) => verdict,
+        }
+    }
+}
+
 impl<T: Transport> Consumer for AppConsumer<T> {
-    fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+    fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        if batch.len() == 1
+            && let Some(only) = batch.pop()
+        {
+            return Box::pin(async move { vec![self.deliver_one(only).await] });
+        }
         Box::pin(self.context.deliver(&self.transport, batch))
     }
 }
@@ -272,6 +310,24 @@ impl Context {
         })
     }
 
+    /// The context of a receiver in this process. The policy's timeout and breaker are for calls of the app, and do not apply.
+    pub(super) fn in_process(target: DeliveryTarget, pubsub: &Arc<str>, topic: &str) -> Self {
+        let policy = Policy::default();
+        Self {
+            reader: EventReader::accepting_all(pubsub),
+            target,
+            pubsub: Arc::clone(pubsub),
+            topic: topic.into(),
+            bulk: false,
+            state: PolicyState::new(&policy),
+            policy,
+            watch: None,
+            failure_logged_at: Mutex::default(),
+            leaving: CancellationToken::new(),
+            absence: None,
+        }
+    }
+
     pub(super) fn world(&self) -> &dyn World {
         &*self.target.world
     }
@@ -281,13 +337,25 @@ impl Context {
         self.policy.retry.as_ref().map(|retry| &retry.matching)
     }
 
+    /// Decodes an event and chooses its route. The error is the verdict on an invalid or unrouted one, which the app never sees.
+    fn open(&self, delivery: Delivery) -> Result<Event, Verdict> {
+        let data = delivery.data.clone();
+        self.reader.open(delivery, self.world().wall()).inspect_err(|verdict| {
+            let metrics = &self.target.metrics;
+            if let Some(reason) = verdict.reason() {
+                observed::undelivered(metrics, (&self.pubsub, &self.topic), &data, reason);
+            }
+            let outcome = if verdict.is_failure() { Outcome::Retry } else { Outcome::Drop };
+            metrics::delivered(metrics, &self.pubsub, &self.topic, outcome, Duration::ZERO);
+        })
+    }
+
     /// Delivers a batch, and returns a verdict for each message, in order. Requests are sent one after the other.
     async fn deliver(&self, transport: &impl Transport, batch: Vec<Delivery>) -> Vec<Verdict> {
-        let mut verdicts = vec![Verdict::retry("the app returned no status for it"); batch.len()];
+        let mut verdicts = vec![Verdict::retry(NO_STATUS); batch.len()];
         let mut requests = BTreeMap::<_, (Vec<usize>, Vec<Event>)>::new();
         for (index, delivery) in batch.into_iter().enumerate() {
-            let data = delivery.data.clone();
-            match self.reader.open(delivery, self.world().wall()) {
+            match self.open(delivery) {
                 Ok(event) => {
                     let request_index = if self.bulk { 0 } else { index };
                     let request = requests.entry((request_index, event.path.clone())).or_default();
@@ -295,15 +363,7 @@ impl Context {
                     request.1.push(event);
                 }
                 Err(verdict) => {
-                    // The app never sees an invalid or unrouted event.
-                    if let Some(reason) = verdict.reason() {
-                        let topic = (&*self.pubsub, &*self.topic);
-                        observed::undelivered(&self.target.metrics, topic, &data, reason);
-                    }
                     let comes_again = verdict.is_failure();
-                    let outcome = if comes_again { Outcome::Retry } else { Outcome::Drop };
-                    let metrics = &self.target.metrics;
-                    metrics::delivered(metrics, &self.pubsub, &self.topic, outcome, Duration::ZERO);
                     verdicts[index] = verdict;
                     if comes_again {
                         // Later events must not overtake it.
@@ -337,15 +397,49 @@ impl Context {
         verdicts
     }
 
-    /// Sends one request with `events`, waiting while the app is unreachable or the breaker is open.
+    /// Sends one request with `events`, and reports on it.
     async fn request<T: Transport>(&self, transport: &T, events: &[Event]) -> Vec<Verdict> {
         let Some(deadline) = events.iter().map(|event| event.delivery.deadline).min() else {
             return Vec::new();
         };
-        let (world, due) = (self.world(), self.due(deadline));
-        let all = |reason: &str| vec![Verdict::retry(reason); events.len()];
         let mut span = self.begin(events);
-        let headers = &if T::HAS_HEADERS { self.headers(&span, events) } else { HeaderMap::new() };
+        let sent = if T::IS_CALL || self.watch.is_some() {
+            Box::pin(self.call(transport, events, &mut span, deadline)).await
+        } else {
+            // Nothing is to be waited for, and no policy applies.
+            transport.send(self, events, &HeaderMap::new(), deadline).await
+        };
+        let verdicts = match sent {
+            Ok(verdicts) if is_unsent(&verdicts) => return verdicts,
+            Ok(verdicts) => verdicts,
+            Err(_) if self.leaving.is_cancelled() => return vec![Verdict::Release; events.len()],
+            Err(not_sent) => return vec![Verdict::retry(not_sent); events.len()],
+        };
+        self.activated(
+            Part::Retry,
+            self.policy.retry.is_some() && verdicts.iter().any(Verdict::is_failure),
+        );
+        self.log_failure(events, &verdicts);
+        if transport.reaches_app() {
+            self.observe(&span, events, &verdicts);
+        }
+        self.end(span, &verdicts);
+        verdicts
+    }
+
+    /// Sends `events` through the policy stack, waiting while the app is unreachable or the breaker is open. The error says why
+    /// no attempt was made.
+    async fn call<T: Transport>(
+        &self,
+        transport: &T,
+        events: &[Event],
+        span: &mut Span,
+        deadline: Deadline,
+    ) -> Result<Vec<Verdict>, String> {
+        let world = self.world();
+        let due = self.due(deadline);
+        let all = |reason: &str| Ok(vec![Verdict::retry(reason); events.len()]);
+        let headers = &if T::IS_CALL { self.headers(span, events) } else { HeaderMap::new() };
         let (mut is_repeat, away_since) = (false, &OnceLock::new());
         let attempt = |_| {
             // The wait for the app is not part of the request's duration.
@@ -372,24 +466,15 @@ impl Context {
         };
         let Self { policy, state, leaving, .. } = self;
         let caller = Caller { world, policy, state, leaving };
-        let verdicts = match caller.call(due, class, attempt).await {
-            Ok(verdicts) if is_unsent(&verdicts) => return verdicts,
-            Ok(verdicts) => verdicts,
+        match caller.call(due, class, attempt).await {
+            Ok(verdicts) => Ok(verdicts),
             Err(NoAnswer::Away(reason)) if !leaving.is_cancelled() => all(&reason),
             Err(NoAnswer::Failed(_)) => {
                 self.activated(Part::Timeout, policy.timeout.is_some());
                 all("the app did not answer in time")
             }
-            Err(not_sent) => return all(&not_sent.to_string()),
-        };
-        self.activated(
-            Part::Retry,
-            self.policy.retry.is_some() && verdicts.iter().any(Verdict::is_failure),
-        );
-        self.log_failure(events, &verdicts);
-        self.observe(&span, events, &verdicts);
-        self.end(span, &verdicts);
-        verdicts
+            Err(not_sent) => Err(not_sent.to_string()),
+        }
     }
 
     /// Waits for the app's turn, and sends the events that have not expired meanwhile. The others are released: their group

@@ -6,7 +6,7 @@
 //! | what happens | what follows |
 //! |---|---|
 //! | the app does not listen, or times out | retried without limit, and reported after 10 s |
-//! | 502 to 504, "too many requests" and the like, a gRPC error | retried up to 10 times; then no result, and an error is logged |
+//! | 502 to 504, "too many requests" and the like, a gRPC error | retried up to [`RETRIES_MAX`] times; then no result, and an error is logged |
 //! | 404, 405, `UNIMPLEMENTED` | the app has no subscriptions |
 //! | a redirect, another 4xx, 501, a page that is no list | no result, and a warning is logged; the app seems to have no such route |
 //! | another 5xx, a list that cannot be read | no result, and a warning is logged |
@@ -26,18 +26,18 @@ use http::{Request, StatusCode, header::ACCEPT};
 use outrigger_calls::{AppChannel, body};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_proto::runtime::v1::{self as pb, app_callback_client::AppCallbackClient};
-use outrigger_resilience::Backoff;
 use outrigger_server::{
     calls::app_grpc::{AppService, call_error},
     names,
 };
+use outrigger_work::Pauses;
 use std::{sync::Arc, time::Duration};
 use tonic::Code;
 
 /// Most subscriptions an app can ask for.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 50_000;
 /// Most retries after error responses.
-const RETRIES_MAX: u32 = 10;
+const RETRIES_MAX: u32 = 7;
 /// The timeout of one request. An app that gives no response for as long is reported.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to check whether the app listens.
@@ -86,8 +86,8 @@ pub(crate) async fn ask(
     report: impl Fn(Option<String>),
 ) -> Result<Vec<Subscription>, NoList> {
     let mut report_due = Some(Deadline::after(world, REQUEST_TIMEOUT));
-    let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
-    let (mut round, mut errors) = (0_u32, 0);
+    let mut pauses = Pauses::new(PAUSE_FIRST, PAUSE_MAX);
+    let mut errors = 0;
     loop {
         match ask_once(channel, app_id, world).await {
             Discovery::Subscriptions(entries) => return Ok(accept(entries, &report)),
@@ -125,8 +125,7 @@ pub(crate) async fn ask(
                 tracing::debug!(%reason, "the app does not answer yet")
             }
         }
-        round = round.saturating_add(1);
-        world.sleep(pauses.delay(round, world.random())).await;
+        pauses.wait(world).await;
     }
 }
 
@@ -137,11 +136,9 @@ pub(crate) async fn ask_until_known(
     world: &dyn World,
     report: impl Fn(Option<String>),
 ) -> Result<Vec<Subscription>, NoList> {
-    let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
-    let mut round = 0_u32;
+    let mut pauses = Pauses::new(PAUSE_FIRST, PAUSE_MAX);
     loop {
-        round = round.saturating_add(1);
-        world.sleep(pauses.delay(round, world.random())).await;
+        pauses.wait(world).await;
         match ask_once(channel, app_id, world).await {
             Discovery::Subscriptions(entries) => return Ok(accept(entries, &report)),
             Discovery::NoRoute(reason) => {

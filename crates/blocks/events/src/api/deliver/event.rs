@@ -29,11 +29,20 @@ const METADATA_ENTRIES_MAX: usize = 80;
 #[derive(Debug)]
 pub(crate) struct EventReader {
     pubsub: Arc<str>,
-    raw: bool,
+    expects: Expected,
     /// Whether an event that no route takes becomes a dead letter.
     keeps_unmatched: bool,
     path: AppPath,
     names: envelope::Names,
+}
+
+/// What the messages of a subscription are taken for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Expected {
+    Envelopes,
+    RawPayloads,
+    /// Either: the receiver takes the message as it is.
+    Anything,
 }
 
 /// How the app's path for an event is chosen.
@@ -116,26 +125,42 @@ impl EventReader {
             AppPath::ByRules(Routes::compile(rules, default).map_err(|error| error.to_string())?)
         };
         Ok(Self {
-            pubsub: Arc::clone(&subscription.pubsub),
-            raw: subscription.is_raw(),
+            expects: if subscription.is_raw() {
+                Expected::RawPayloads
+            } else {
+                Expected::Envelopes
+            },
             keeps_unmatched: subscription.dead_letter_topic.is_some()
                 && !subscription.is_set(names::DROP_UNMATCHED),
             path,
+            ..Self::accepting_all(&subscription.pubsub)
+        })
+    }
+
+    /// A reader without routes, which refuses only events that have expired.
+    pub(super) fn accepting_all(pubsub: &Arc<str>) -> Self {
+        Self {
+            pubsub: Arc::clone(pubsub),
+            expects: Expected::Anything,
+            keeps_unmatched: false,
+            path: AppPath::Fixed(String::new()),
             names: envelope::Names {
                 event_type: names::EVENT_TYPE.to_owned(),
                 source: UNKNOWN_SOURCE.to_owned(),
             },
-        })
+        }
     }
 
     /// Decodes a message and chooses its path. The error is the verdict for an undeliverable message.
     pub(crate) fn open(&self, delivery: Delivery, now: Wall) -> Result<Event, Verdict> {
-        let (json, mut envelope) = if self.raw {
-            self.wrap(&delivery)
-        } else if delivery.metadata.contains_key(BINARY_MODE) {
-            self.assemble(&delivery)
-        } else {
-            parse(&delivery.data)
+        let (json, mut envelope) = match self.expects {
+            Expected::RawPayloads => self.wrap(&delivery),
+            _ if delivery.metadata.contains_key(BINARY_MODE) => self.assemble(&delivery),
+            Expected::Envelopes => parse(&delivery.data),
+            Expected::Anything => match parse(&delivery.data) {
+                Ok((json, envelope)) if envelope.has("specversion") => Ok((json, envelope)),
+                _ => parse(&Bytes::from_static(b"{}")),
+            },
         }?;
         if delivery.metadata.contains_key(names::TRACEPARENT) && envelope.trace_parent().is_none() {
             add_trace(&mut envelope, &delivery.metadata);
@@ -153,7 +178,7 @@ impl EventReader {
         };
         let id = Some(envelope.id()).filter(|id| !id.is_empty());
         let id = id.unwrap_or_else(|| delivery.id.clone());
-        Ok(Event { id, path, json, envelope, delivery, raw: self.raw })
+        Ok(Event { id, path, json, envelope, delivery, raw: self.expects == Expected::RawPayloads })
     }
 
     /// Wraps a raw payload in an envelope, with the trace context from its metadata.
@@ -312,6 +337,23 @@ mod tests {
         let reader = EventReader::new(&subscription(), true).unwrap();
         let event = reader.open(delivery("null"), Wall(0)).unwrap();
         assert_eq!((&event.json[..], &*event.path), (&b"null"[..], "/rest"));
+    }
+
+    #[test]
+    fn a_stream_gets_the_same_message_as_a_callback() {
+        use crate::api::deliver::{grpc_app::topic_event, stream_message};
+        let reader = EventReader::new(&subscription(), false).unwrap();
+        let long = format!(r#"{{"id":"1","long":"{}","data":"text"}}"#, "x".repeat(20_000));
+        let mixed = r#"{"id":"a\n","source":"s","type":7,"specversion":"1.0","datacontenttype":"application/json","data":{"a":1},
+            "empty":"","escaped":"\u00fc\"","n":1.5,"list":[null,{"x":true}],"n":2}"#;
+        for json in ["{}", r#"{"data_base64":"AAE="}"#, &long, mixed] {
+            let event = reader.open(delivery(json), Wall(0)).unwrap();
+            let encoded = stream_message::encode(&event, "broker").unwrap();
+            assert_eq!(
+                topic_event(&event, "broker").unwrap(),
+                prost::Message::decode(encoded).unwrap()
+            );
+        }
     }
 
     #[test]

@@ -244,7 +244,7 @@ fn extensions(event: &Event) -> Option<Struct> {
 }
 
 /// JSON as a protobuf value. The JSON parser has limited the depth of the recursion.
-fn convert(json: serde_json::Value) -> Value {
+pub(super) fn convert(json: serde_json::Value) -> Value {
     let kind = match json {
         serde_json::Value::Null => Kind::NullValue(NullValue::NullValue.into()),
         serde_json::Value::Bool(bool) => Kind::BoolValue(bool),

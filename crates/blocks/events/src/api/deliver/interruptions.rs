@@ -3,7 +3,9 @@
 //! A deploy ends a stream too, with all the events that it has fetched ahead, so this never uses up their retries. The count is kept
 //! here and not by the group, since a subscription ends with its last stream.
 
-use crate::fate::CRASHES_MAX;
+use crate::delivery::CRASHES_MAX;
+use foldhash::fast::RandomState;
+use outrigger_work::Pauses;
 use std::{
     collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -13,13 +15,13 @@ use std::{
 /// From this many interruptions on, an event is a suspect: it is sent alone, after a pause.
 const SUSPECT_FROM: u32 = 2;
 /// The first pause, which doubles, and the longest.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+const PAUSE: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(10));
 /// Most events that are remembered. Those that another instance has handled stay until then.
 const REMEMBERED_MAX: usize = 10_000;
 
 /// The counts of one app, by delivery id.
 #[derive(Debug, Default)]
-pub(super) struct Interruptions(Mutex<HashMap<String, u32>>);
+pub(super) struct Interruptions(Mutex<HashMap<String, u32, RandomState>>);
 
 /// An event that may be what ends the streams.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +46,7 @@ impl Interruptions {
         self.counts().remove(id);
     }
 
-    fn counts(&self) -> MutexGuard<'_, HashMap<String, u32>> {
+    fn counts(&self) -> MutexGuard<'_, HashMap<String, u32, RandomState>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -56,7 +58,7 @@ impl Suspect {
     }
 
     pub(super) fn pause(self) -> Duration {
-        PAUSE.0.saturating_mul(2_u32.saturating_pow(self.0 - SUSPECT_FROM)).min(PAUSE.1)
+        PAUSE.after(self.0 - SUSPECT_FROM + 1)
     }
 
     pub(super) fn reason(self) -> String {

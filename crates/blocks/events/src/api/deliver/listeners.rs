@@ -1,20 +1,18 @@
 //! Fan-out of a topic's events to an app's route (if any) and its streaming subscriptions. Each listener gets every event,
-//! which is settled once none of them asks for a retry.
+//! which is settled only when all have answered. So the slowest sets the pace.
 //!
-//! A stream that ends while it has an event is not asked again; the others decide. Listeners that have finished an event
-//! are remembered, so that a retry for another listener does not reach them twice.
-//!
-//! Slow streams may hold up half of the events in flight. Beyond that, events are settled without them and buffered for
-//! them in memory, up to a limit. A stream that is too far behind for a minute is closed.
+//! If a stream ends without an answer, the event waits for the stream that the app opens in its place. Listeners that have finished
+//! an event are remembered, so that a retry for another listener does not reach them twice.
 
 use super::{
     delivery::{AppConsumer, Context},
-    stream_channel::{InFlight, Membership, Queue, StreamChannel},
+    interruptions::Interruptions,
+    stream_channel::{Membership, Stage, StreamChannel},
     subscription::Subscription,
 };
 use crate::{Consumer, Delivery, Verdict};
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
+use futures_util::future::join_all;
+use outrigger_kernel::{Deadline, World, within};
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
@@ -23,81 +21,47 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Most events that one stream has unsettled.
 const IN_FLIGHT_MAX: usize = 1_024;
 /// Most events for which the finished listeners are remembered.
 const REMEMBERED_MAX: usize = 10_000;
-/// How far a stream may lag behind the others: this many events, or 32 MiB of larger ones.
-const BEHIND_MAX: usize = 1_024;
-const BEHIND_UNIT_BYTES: usize = 32 * 1024;
-/// How long the others wait for a stream that has reached that limit.
-const BEHIND_WAIT: Duration = Duration::from_secs(60);
-/// The pause before a lagging stream gets a failed event again.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long an event that other listeners have handled waits for the successor of a stream. After that the app has one listener less.
+pub(super) const REOPENED_WITHIN: Duration = Duration::from_secs(10);
 /// The listener number of the route; streams count from 0.
 const ROUTE: u64 = u64::MAX;
 
 /// One stream among those of a topic.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct StreamListener {
-    number: u64,
     subscription: Arc<Subscription>,
-    consumer: Arc<AppConsumer<Queue>>,
-    gone: CancellationToken,
-    /// Buffer capacity for events that were settled without this stream.
-    behind: Arc<Semaphore>,
+    consumer: AppConsumer<Arc<StreamChannel>>,
 }
-
-/// The verdicts of the route or of one stream, by index in the batch.
-struct ListenerVerdicts {
-    number: u64,
-    verdicts: Vec<(usize, Verdict)>,
-}
-
-type PendingVerdicts = BoxFuture<'static, ListenerVerdicts>;
 
 impl StreamListener {
     /// Delivers an event; returns no verdict if the stream ends first.
-    fn deliver(&self, place: usize, delivery: Delivery) -> PendingVerdicts {
-        let (number, consumer, gone) = (self.number, Arc::clone(&self.consumer), self.gone.clone());
-        Box::pin(async move {
-            let verdicts = tokio::select! {
-                biased;
-                verdicts = consumer.deliver(vec![delivery]) => verdicts,
-                () = gone.cancelled() => Vec::new(),
-            };
-            let verdicts = verdicts.into_iter().map(|verdict| (place, verdict)).collect();
-            ListenerVerdicts { number, verdicts }
-        })
+    async fn deliver(&self, event: Delivery) -> Option<Verdict> {
+        let verdict = self.consumer.deliver_one(event).await;
+        (verdict != Verdict::Release || !self.consumer.transport.has_ended()).then_some(verdict)
     }
 }
-
-/// Events that still lack a stream's verdict, by stream number and index in the batch.
-type Slow = BTreeMap<(u64, usize), (StreamListener, Delivery)>;
 
 /// The streams of one topic.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     /// The open streams, by number.
-    present: watch::Sender<BTreeMap<u64, StreamListener>>,
+    present: watch::Sender<BTreeMap<u64, Arc<StreamListener>>>,
     next: AtomicU64,
-    /// Keeps the events of a stream in the order of their topic.
-    pub(super) start_order: crate::StartOrder,
     /// By delivery id.
     done: Mutex<HashMap<String, Done>>,
     /// Most events that one stream has unsettled.
     in_flight: usize,
-    /// One for each batch that may wait for slow streams.
-    slow_waits: Semaphore,
     /// One token for each batch in flight.
     under_way: TaskTracker,
     /// Cancelled when the streams are to get no new events.
     draining: CancellationToken,
-    /// Cancelled when the streams are to end.
-    ended: CancellationToken,
 }
 
 /// The listeners that have finished an event.
@@ -108,20 +72,24 @@ struct Done {
     dropped: Option<String>,
 }
 
+/// The answers of all listeners to one event.
+#[derive(Clone, Default)]
+struct Answers {
+    verdicts: Vec<Verdict>,
+    /// Whether a stream has ended without one.
+    is_one_missing: bool,
+}
+
 impl Listeners {
     /// An empty set. `in_flight` is the in-flight limit of each stream.
     pub(super) fn new(in_flight: u32) -> Arc<Self> {
-        let in_flight = usize::try_from(in_flight).unwrap_or(usize::MAX).clamp(1, IN_FLIGHT_MAX);
         Arc::new(Self {
             present: watch::Sender::default(),
             next: AtomicU64::new(0),
-            start_order: Default::default(),
             done: Mutex::default(),
-            in_flight,
-            slow_waits: Semaphore::new(in_flight / 2),
+            in_flight: usize::try_from(in_flight).unwrap_or(usize::MAX).clamp(1, IN_FLIGHT_MAX),
             under_way: TaskTracker::new(),
             draining: CancellationToken::new(),
-            ended: CancellationToken::new(),
         })
     }
 
@@ -130,24 +98,16 @@ impl Listeners {
         self: &Arc<Self>,
         subscription: Arc<Subscription>,
         mut context: Context,
-        in_flight: Arc<InFlight>,
-    ) -> StreamChannel {
-        let (gone, draining) = (self.ended.child_token(), self.draining.clone());
-        context.leaving = gone.clone();
+        interruptions: Arc<Interruptions>,
+        has_dead_letters: bool,
+    ) -> Membership {
+        let channel = StreamChannel::new(self.in_flight, interruptions, has_dead_letters);
+        context.leaving = channel.leaving.clone();
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let place = Membership {
-            listeners: Arc::clone(self),
-            number,
-            gone: gone.clone(),
-            draining,
-            in_flight,
-        };
-        let (channel, transport) = StreamChannel::new(place, self.in_flight);
-        let consumer = Arc::new(AppConsumer { context, transport });
-        let behind = Arc::new(Semaphore::new(BEHIND_MAX));
-        let listener = StreamListener { number, subscription, consumer, gone, behind };
+        let consumer = AppConsumer { context, transport: Arc::clone(&channel) };
+        let listener = Arc::new(StreamListener { subscription, consumer });
         self.present.send_modify(|present| drop(present.insert(number, listener)));
-        channel
+        Membership { listeners: Arc::clone(self), number, channel }
     }
 
     /// Removes the stream `number`.
@@ -179,7 +139,7 @@ impl Listeners {
 
     /// Stops sending events to the app, including queued ones. Call it after leaving the group.
     pub(super) fn stop_sending(&self) {
-        self.draining.cancel();
+        self.advance_to(Stage::Draining);
     }
 
     /// Waits until no batch is in flight.
@@ -190,141 +150,129 @@ impl Listeners {
 
     /// Ends all streams.
     pub(super) fn end(&self) {
-        self.ended.cancel();
+        self.advance_to(Stage::Ended);
+    }
+
+    fn advance_to(&self, stage: Stage) {
+        self.draining.cancel();
+        for listener in self.present.borrow().values() {
+            listener.consumer.transport.advance_to(stage);
+        }
     }
 
     /// Delivers a batch to the route and all streams, and combines their verdicts.
     pub(super) async fn judge(
         &self,
-        world: &Arc<dyn World>,
+        world: &dyn World,
         route: Option<Arc<dyn Consumer>>,
-        batch: Vec<Delivery>,
+        mut batch: Vec<Delivery>,
     ) -> Vec<Verdict> {
         let _under_way = self.under_way.token();
-        if let (None, [event]) = (&route, &batch[..])
-            && let Some(verdict) = self.deliver_to_single_stream(event).await
+        // The fast path, for the single stream that most apps have. If that ends, the event is released, and comes here again.
+        if route.is_none()
+            && batch.len() == 1
+            && let Some(only) = self.only_stream()
+            && let Some(event) = batch.pop()
         {
-            return vec![verdict];
+            return vec![only.consumer.deliver_one(event).await];
         }
-        loop {
-            let next = self.present.borrow().keys().next_back().map_or(0, |last| last + 1);
-            let collected = Box::pin(self.deliver_to_all(world, route.clone(), &batch)).await;
-            let judged = batch
-                .iter()
-                .zip(collected)
-                .map(|(event, collected)| self.combine(&event.id, collected));
-            let judged: Vec<Option<Verdict>> = judged.collect();
-            if judged.iter().any(Option::is_some) || self.draining.is_cancelled() {
-                let ended = || Verdict::retry("the stream ended");
-                return judged.into_iter().map(|verdict| verdict.unwrap_or_else(ended)).collect();
-            }
-            // All streams have ended: wait for a new one, unless the subscription ends.
-            let mut present = self.present.subscribe();
-            tokio::select! {
-                joined = present.wait_for(|present| present.range(next..).next().is_some()) => drop(joined),
-                () = self.draining.cancelled() => {}
-            }
-        }
+        Box::pin(self.judge_by_all(world, route.as_deref(), &batch)).await
     }
 
-    /// The fast path for a single stream, which most apps have. `None` if there are other streams, or the stream ended.
-    async fn deliver_to_single_stream(&self, event: &Delivery) -> Option<Verdict> {
-        let pending = {
-            let (present, done) = (self.present.borrow(), self.done());
-            let mut present = present.values();
-            let only = present.next().filter(|_| done.is_empty())?;
-            present.next().is_none().then(|| only.deliver(0, event.clone()))?
-        };
-        pending.await.verdicts.pop().map(|(_, verdict)| verdict)
+    fn only_stream(&self) -> Option<Arc<StreamListener>> {
+        let present = self.present.borrow();
+        if present.len() > 1 || !self.done().is_empty() {
+            return None;
+        }
+        present.values().next().cloned()
     }
 
-    /// Delivers each event to the listeners that have not finished it. Returns their verdicts per event.
-    async fn deliver_to_all(
+    async fn judge_by_all(
         &self,
-        world: &Arc<dyn World>,
-        route: Option<Arc<dyn Consumer>>,
+        world: &dyn World,
+        route: Option<&dyn Consumer>,
         batch: &[Delivery],
-    ) -> Vec<Vec<Verdict>> {
-        let (mut deliveries, mut slow) = (FuturesUnordered::<PendingVerdicts>::new(), Slow::new());
-        let (places, events) = self.unfinished(ROUTE, batch);
-        let route = route.filter(|_| !places.is_empty());
-        let mut waits_for_route = route.is_some();
-        if let Some(route) = route {
-            deliveries.push(Box::pin(async move {
-                let verdicts = places.into_iter().zip(route.deliver(events).await).collect();
-                ListenerVerdicts { number: ROUTE, verdicts }
-            }));
-        }
-        let streams = self.present.borrow().clone();
-        for (number, listener) in streams {
-            let (places, events) = self.unfinished(number, batch);
-            for (place, event) in places.into_iter().zip(events) {
-                deliveries.push(listener.deliver(place, event.clone()));
-                slow.insert((number, place), (listener.clone(), event));
+    ) -> Vec<Verdict> {
+        loop {
+            let streams = self.present.borrow().clone();
+            let newest = streams.keys().next_back().copied();
+            if route.is_none() && streams.is_empty() {
+                if self.until_opened_after(newest).await {
+                    continue;
+                }
+                return vec![Verdict::Release; batch.len()];
             }
-        }
-        let (mut collected, mut wait_permit) = (vec![Vec::new(); batch.len()], None);
-        while let Some(ListenerVerdicts { number, verdicts }) = deliveries.next().await {
-            waits_for_route &= number != ROUTE;
-            if verdicts.is_empty() {
-                slow.retain(|(gone, _), _| *gone != number);
-            }
-            for (place, verdict) in verdicts {
-                slow.remove(&(number, place));
-                self.mark_finished(&batch[place].id, number, &verdict);
-                collected[place].push(verdict);
-            }
-            if waits_for_route || slow.is_empty() || self.any_without_verdict(batch, &collected) {
-                continue;
-            }
-            wait_permit = wait_permit.or_else(|| self.slow_waits.try_acquire().ok());
-            if wait_permit.is_none() {
-                self.detach_slow_streams(world, slow, deliveries).await;
-                break;
-            }
-        }
-        collected
-    }
-
-    /// Stops waiting for slow streams: a background task delivers their remaining events from memory.
-    async fn detach_slow_streams(
-        &self,
-        world: &Arc<dyn World>,
-        slow: Slow,
-        mut deliveries: FuturesUnordered<PendingVerdicts>,
-    ) {
-        let mut room = Vec::with_capacity(slow.len());
-        for (listener, event) in slow.values() {
-            self.mark_finished(&event.id, listener.number, &Verdict::Ack);
-            let units = (event.data.len() / BEHIND_UNIT_BYTES).clamp(1, BEHIND_MAX);
-            let units = u32::try_from(units).unwrap_or(u32::MAX);
-            let taken = Arc::clone(&listener.behind).acquire_many_owned(units);
-            let deadline = Deadline::after(&**world, BEHIND_WAIT);
-            if let Ok(taken) = within(&**world, deadline, taken).await {
-                room.extend(taken);
-            } else {
-                let topic = &listener.subscription.topic;
-                tracing::warn!(%topic, "a stream was ended: it is too far behind the others, and settles nothing");
-                listener.gone.cancel();
-            }
-        }
-        let pause = Arc::clone(world);
-        let rest = async move {
-            let _room = room;
-            while let Some(ListenerVerdicts { number, verdicts }) = deliveries.next().await {
-                for (place, verdict) in verdicts {
-                    let again = slow.get(&(number, place));
-                    let again = again.filter(|_| verdict.is_failure());
-                    if let Some((listener, event)) = again {
-                        pause.sleep(RETRY_PAUSE).await;
-                        let deadline = Deadline(Mono(u64::MAX));
-                        deliveries
-                            .push(listener.deliver(place, Delivery { deadline, ..event.clone() }));
-                    }
+            let mut answers = self.deliver_to_all(route, &streams, batch).await;
+            let has_failure = answers.iter().flat_map(|one| &one.verdicts).any(Verdict::is_failure);
+            if !has_failure && answers.iter().any(|one| one.is_one_missing) {
+                match within(
+                    world,
+                    Deadline::after(world, REOPENED_WITHIN),
+                    self.until_opened_after(newest),
+                )
+                .await
+                {
+                    Ok(true) => continue,
+                    Ok(false) => {}
+                    Err(_) => answers.iter_mut().for_each(|one| one.is_one_missing = false),
                 }
             }
+            return batch
+                .iter()
+                .zip(answers)
+                .map(|(event, answers)| self.combine(&event.id, answers))
+                .collect();
+        }
+    }
+
+    /// Waits for a stream that is newer than the one with this number. Returns false if the subscription ends first.
+    async fn until_opened_after(&self, newest: Option<u64>) -> bool {
+        let mut present = self.present.subscribe();
+        let opened = present.wait_for(|present| present.keys().next_back().copied() > newest);
+        self.draining.run_until_cancelled(opened).await.is_some()
+    }
+
+    /// Delivers each event to the listeners that have not finished it.
+    async fn deliver_to_all(
+        &self,
+        route: Option<&dyn Consumer>,
+        streams: &BTreeMap<u64, Arc<StreamListener>>,
+        batch: &[Delivery],
+    ) -> Vec<Answers> {
+        let of_route = async {
+            let (places, events) = self.unfinished(ROUTE, batch);
+            let Some(route) = route.filter(|_| !events.is_empty()) else { return Vec::new() };
+            let verdicts = Vec::from_iter(places.into_iter().zip(route.deliver(events).await));
+            for (place, verdict) in &verdicts {
+                self.mark_finished(&batch[*place].id, ROUTE, verdict);
+            }
+            verdicts
         };
-        drop(world.spawn("events of slow streams", Box::pin(rest)));
+        let mut of_streams = Vec::new();
+        for (number, listener) in streams {
+            let (places, events) = self.unfinished(*number, batch);
+            for (place, event) in places.into_iter().zip(events) {
+                of_streams.push(async move {
+                    let verdict = listener.deliver(event).await;
+                    (
+                        place,
+                        verdict.inspect(|verdict| {
+                            self.mark_finished(&batch[place].id, *number, verdict)
+                        }),
+                    )
+                });
+            }
+        }
+        let (of_streams, of_route) = futures_util::join!(join_all(of_streams), of_route);
+        let mut answers = vec![Answers::default(); batch.len()];
+        for (place, verdict) in of_route {
+            answers[place].verdicts.push(verdict);
+        }
+        for (place, verdict) in of_streams {
+            answers[place].is_one_missing |= verdict.is_none();
+            answers[place].verdicts.extend(verdict);
+        }
+        answers
     }
 
     /// The events that listener `number` has not finished, and their indexes.
@@ -333,13 +281,6 @@ impl Listeners {
         let is_done = |id: &str| done.get(id).is_some_and(|done| done.by.contains(&number));
         let unfinished = batch.iter().enumerate().filter(|(_, event)| !is_done(&event.id));
         unfinished.map(|(place, event)| (place, event.clone())).unzip()
-    }
-
-    /// Whether one of the events has no verdict yet.
-    fn any_without_verdict(&self, batch: &[Delivery], collected: &[Vec<Verdict>]) -> bool {
-        let done = self.done();
-        let mut both = batch.iter().zip(collected);
-        both.any(|(event, collected)| collected.is_empty() && !done.contains_key(&event.id))
     }
 
     /// Remembers that listener `number` has finished the event, unless it failed or was not attempted.
@@ -359,17 +300,18 @@ impl Listeners {
         }
     }
 
-    /// Combines verdicts: retry if any listener failed or was not asked, else drop if any ever dropped the event. `None` if there are
-    /// none.
-    fn combine(&self, id: &str, verdicts: Vec<Verdict>) -> Option<Verdict> {
-        let again = verdicts.iter().find(|verdict| verdict.is_failure());
-        if let Some(again) = again.or_else(|| verdicts.iter().find(|it| **it == Verdict::Release)) {
-            return Some(again.clone());
+    /// The event comes again if any listener has failed or has not answered. Otherwise it is dropped if any has ever dropped it.
+    fn combine(&self, id: &str, Answers { verdicts, is_one_missing }: Answers) -> Verdict {
+        if let Some(failure) = verdicts.iter().find(|verdict| verdict.is_failure()) {
+            return failure.clone();
+        }
+        if is_one_missing || verdicts.contains(&Verdict::Release) {
+            return Verdict::Release;
         }
         match self.done().remove(id) {
-            Some(Done { dropped: Some(reason), .. }) => Some(Verdict::Drop { reason }),
-            Some(_) => Some(Verdict::Ack),
-            None => verdicts.into_iter().next(),
+            Some(Done { dropped: Some(reason), .. }) => Verdict::Drop { reason },
+            Some(_) => Verdict::Ack,
+            None => verdicts.into_iter().next().unwrap_or(Verdict::Release),
         }
     }
 

@@ -4,12 +4,12 @@
 //!   resource files ----.
 //!   the app's response +--> merge --> reconciler --.                                     HttpApp  POST the envelope
 //!                                                  +--> TopicConsumer --> AppConsumer -- GrpcApp  OnTopicEvent
-//!   the app's streams --------------> stream ------'    (the broker calls it)            Queue    its streams
+//!   the app's streams --------------> stream ------'    (the broker calls it)            StreamChannel
 //! ```
 //!
 //! There is one [`Subscriptions`] per app. It discovers the app's subscriptions, subscribes as the component's consumer
 //! group, sends events in the app's protocol, and turns each response into a verdict. Retries, backoff, dead letters
-//! and durability belong to `outrigger_events`; interpreting responses belongs here.
+//! and durability belong to `crate::delivery` and its sources; interpreting responses belongs here.
 //!
 //! | file | what |
 //! |---|---|
@@ -19,7 +19,9 @@
 //! | `delivery.rs` | the consumer that the broker calls; one delivery, through the policy stack |
 //! | `event.rs` | from a message to an event, its path and its headers |
 //! | `http_app.rs`, `grpc_app.rs` | calling the app, with one event or many, and interpreting its response |
-//! | `stream.rs`, `stream_channel.rs` | streaming subscriptions |
+//! | `stream.rs`, `stream_channel.rs`, `stream_message.rs` | streaming subscriptions |
+//! | `in_process.rs` | pulling, triggers and replies |
+//! | `standby.rs` | staying out of the groups of other brokers during a rollout |
 //! | `interruptions.rs` | events that keep ending their stream |
 //! | `listeners.rs` | fan-out of an event to a route and streams |
 //! | `slow_start.rs` | a growing limit for many subscriptions that open together |
@@ -35,14 +37,16 @@ mod delivery;
 mod discovery;
 mod event;
 mod grpc_app;
-
 mod http_app;
+mod in_process;
 mod interruptions;
 mod listeners;
 mod reconciler;
 mod slow_start;
+pub(crate) mod standby;
 mod stream;
 mod stream_channel;
+mod stream_message;
 mod subscription;
 mod subscriptions;
 #[cfg(test)]
@@ -50,7 +54,8 @@ mod tests;
 
 pub use delivery::DeliveryTarget;
 pub use event::attach;
+pub use in_process::{HandledBy, in_process};
 pub(crate) use stream::{StreamOpening, StreamRefused};
 pub(crate) use stream_channel::{Events, Verdicts};
-pub(crate) use subscription::retry;
+pub use subscription::retry_policy;
 pub use subscriptions::Subscriptions;

@@ -26,6 +26,7 @@ use crate::{AnyBroker, Consumer, Left, SubscribeError, SubscriptionHandle, api::
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_calls::{AppChannel, Health};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, Problem, within};
+use outrigger_server::calls::presence::until_closed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
@@ -71,7 +72,7 @@ struct App {
     listens: bool,
     /// The wait for its port to open.
     waiting: Option<BoxFuture<'static, ()>>,
-    /// From then on, the wait for its port to close behind a gateway. The next process may have callbacks that must be hidden.
+    /// From then on, the wait for its port to close. The next process may have other subscriptions.
     closing: Option<BoxFuture<'static, ()>>,
     /// Notified by a delivery that has given up waiting for it.
     is_away: Arc<Notify>,
@@ -207,7 +208,7 @@ impl Reconciler {
         }
         let mut served = wanted.clone();
         if *self.shared.target.standby.borrow() {
-            // Only the embedded broker can divide its events between versions.
+            // See the module `standby`.
             let components = desired.components.of::<PubsubComponent>();
             served.retain(|one| components.get(&*one.pubsub).is_none_or(|it| is_embedded(it)));
             self.end_external();
@@ -290,7 +291,9 @@ impl Reconciler {
             return;
         }
         self.app.closing.get_or_insert_with(|| {
-            Box::pin(until_closed(Arc::clone(&self.shared), Arc::clone(channel)))
+            let world = Arc::clone(&self.shared.target.world);
+            let channel = Arc::clone(channel);
+            Box::pin(async move { until_closed(&channel, &*world).await })
         });
         self.app.was_healthy = healthy;
         if !recovered {
@@ -558,14 +561,6 @@ async fn drive(leaving: &mut FuturesUnordered<BoxFuture<'static, Left>>) {
 /// Waits until a request has come through a gateway.
 async fn until_exposed(shared: &Shared) {
     drop(shared.is_exposed.subscribe().wait_for(|it| *it).await.map(drop));
-}
-
-/// Waits until nothing listens at the port of an app that is behind a gateway.
-async fn until_closed(shared: Arc<Shared>, channel: Arc<AppChannel>) {
-    until_exposed(&shared).await;
-    while !channel.refuses_connections().await {
-        shared.target.world.sleep(Duration::from_secs(1)).await;
-    }
 }
 
 pub(super) fn report(left: Left) {

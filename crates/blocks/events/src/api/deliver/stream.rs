@@ -1,10 +1,9 @@
 //! Streaming subscriptions, which an app opens itself: events go down a stream, verdicts come back up, matched by event id.
 //!
 //! ```text
-//!   dispatcher --> TopicConsumer --> Listeners --[bounded queue]--> events --> the app
-//!                       |              ^ '-------[bounded queue]--> events --> the app, another stream
-//!                       v              '------------ Unsettled <-------------'  settle(id)
-//!                   the route, if there is one
+//!   dispatcher --> TopicConsumer --> Listeners --+-- StreamChannel <--> the app
+//!                                                +-- StreamChannel <--> the app, another stream
+//!                                                +-- the route, if there is one
 //! ```
 //!
 //! All streams of a topic share one subscription, and each gets all of its events ([`listeners`](super::listeners)).
@@ -20,17 +19,19 @@
 use super::{
     delivery::{Context, DeliveryTarget, TopicConsumer},
     interruptions::Interruptions,
-    listeners::Listeners,
+    listeners::{Listeners, REOPENED_WITHIN},
     reconciler::report,
-    stream_channel::{Events, InFlight, StreamChannel, Verdicts},
+    standby::Standby,
+    stream_channel::{Events, Membership, Verdicts},
     subscription::{Key, Kind, Subscription, change_grace, in_flight, is_alike, is_same},
 };
 use crate::{Consumer, SubscribeError, api::PubsubComponent};
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, World, within};
 use outrigger_server::Components;
 use std::{
     collections::BTreeMap,
     fmt,
+    ops::ControlFlow,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -158,7 +159,7 @@ impl StreamingSubscriptions {
         target: &DeliveryTarget,
         subscription: Subscription,
         component: Arc<PubsubComponent>,
-    ) -> Result<(Arc<StreamTopic>, StreamChannel), StreamRefused> {
+    ) -> Result<(Arc<StreamTopic>, Membership), StreamRefused> {
         let mut open = self.open();
         if open.closed {
             return Err(StreamRefused::Stopping);
@@ -176,8 +177,12 @@ impl StreamingSubscriptions {
         };
         let join = |topic: &StreamTopic| {
             let has_dead_letters = topic.subscription.dead_letter_topic.is_some();
-            let in_flight = InFlight::new(Arc::clone(&self.interruptions), has_dead_letters);
-            topic.listeners.join(Arc::clone(&subscription), context, in_flight)
+            topic.listeners.join(
+                Arc::clone(&subscription),
+                context,
+                Arc::clone(&self.interruptions),
+                has_dead_letters,
+            )
         };
         if let Some(topic) = open.topics.values().find(same) {
             return Ok((Arc::clone(topic), join(topic)));
@@ -219,7 +224,7 @@ impl StreamingSubscriptions {
     pub(super) fn listeners(&self, key: &Key) -> Option<Arc<Listeners>> {
         let open = self.open();
         let topic = open.topics.values().find(|topic| topic.is_subscribed_to(key))?;
-        Some(Arc::clone(&topic.listeners))
+        (topic.listeners.count() > 0).then(|| Arc::clone(&topic.listeners))
     }
 
     /// Moves streams to the brokers of their components in `now`, and ends those whose component has changed otherwise.
@@ -277,6 +282,21 @@ impl fmt::Debug for StreamingSubscriptions {
 }
 
 impl StreamTopic {
+    /// The consumer of the streams' own subscription.
+    fn consumer(
+        &self,
+        streams: &Arc<StreamingSubscriptions>,
+        target: &DeliveryTarget,
+    ) -> Arc<dyn Consumer> {
+        Arc::new(TopicConsumer {
+            key: self.subscription.key(),
+            streams: Arc::clone(streams),
+            target: target.clone(),
+            route: None,
+            listeners: Some(Arc::clone(&self.listeners)),
+        })
+    }
+
     /// Whether its streams wait for another attempt after `error`. A group in the store starts at the earliest event, and
     /// so misses nothing. One in another system may start at the newest, so a new stream is told that it is not subscribed.
     fn outlasts(&self, error: &SubscribeError) -> bool {
@@ -323,37 +343,32 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
     let (key, streams) = (topic.subscription.key(), Arc::clone(&guard.streams));
     let (mut routes, listeners) = (streams.routes.subscribe(), &topic.listeners);
     let (mut components, mut is_waiting) = (topic.component.subscribe(), false);
+    let consumer = topic.consumer(&streams, &target);
     loop {
         if routes.borrow_and_update().contains_key(&key) {
+            match share_route(&guard, &topic, &*target.world).await {
+                ControlFlow::Continue(()) => continue,
+                ControlFlow::Break(()) => break,
+            }
+        }
+        let component = Arc::clone(&components.borrow_and_update());
+        let mut standby = Standby::at(&component.broker, &target.standby);
+        if standby.holds() {
             topic.opened.send_replace(Some(Ok(())));
             tokio::select! {
-                () = until_routed(&mut routes, &key, false) => {}
-                grace = until_ended(&guard, &topic) => {
-                    listeners.stop_sending();
-                    // Events that are unsettled by then are abandoned with the streams.
-                    let deadline = Deadline::after(&*target.world, grace);
-                    let _ = within(&*target.world, deadline, listeners.settled()).await;
-                    break;
-                }
+                () = standby.ended() => continue,
+                () = until_replaced(&mut routes, &key, &mut components) => continue,
+                _ = until_ended(&guard, &topic, None) => break,
             }
-            continue;
         }
-        let consumer = Arc::new(TopicConsumer {
-            key: key.clone(),
-            streams: Arc::clone(&streams),
-            target: target.clone(),
-            route: None,
-            listeners: Some(Arc::clone(listeners)),
-        });
-        let component = Arc::clone(&components.borrow_and_update());
         let options = target.options(&topic.subscription, &component);
         let subscribed = tokio::select! {
             biased;
-            _ = until_ended(&guard, &topic) => {
+            _ = until_ended(&guard, &topic, None) => {
                 topic.opened.send_replace(Some(Err(SubscribeError::Closed)));
                 break;
             }
-            subscribed = component.broker.subscribe(options, consumer) => subscribed,
+            subscribed = component.broker.subscribe(options, Arc::clone(&consumer)) => subscribed,
         };
         let handle = match subscribed {
             Ok(handle) => handle,
@@ -375,24 +390,43 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         };
         is_waiting = false;
         topic.opened.send_replace(Some(Ok(())));
-        let grace = tokio::select! {
-            () = until_replaced(&mut routes, &key, &mut components) => {
-                report(handle.stop(change_grace(&component)).await);
-                continue;
+        tokio::select! {
+            () = until_replaced(&mut routes, &key, &mut components) => report(handle.stop(change_grace(&component)).await),
+            () = standby.begun() => report(handle.stop(change_grace(&component)).await),
+            grace = until_ended(&guard, &topic, None) => {
+                // In this order: the dispatcher must know that we leave before any delivery is cancelled.
+                report(futures_util::join!(handle.stop(grace), async { listeners.stop_sending() }).0);
+                break;
             }
-            grace = until_ended(&guard, &topic) => grace,
             // The group's dispatcher has gone. The streams stay open, since not every SDK opens a new one.
             () = handle.ended() => {
                 handle.stop(Duration::ZERO).await;
                 target.world.sleep(RESUBSCRIBE_PAUSE).await;
-                continue;
             }
-        };
-        // In this order: the dispatcher must know that we leave before any delivery is cancelled.
-        report(futures_util::join!(handle.stop(grace), async { listeners.stop_sending() }).0);
-        break;
+        }
     }
     listeners.end();
+}
+
+/// Waits while the route's subscription supplies the streams. Breaks if they have ended, and continues if the route has.
+async fn share_route(
+    guard: &TopicGuard,
+    topic: &StreamTopic,
+    world: &dyn World,
+) -> ControlFlow<()> {
+    let mut routes = guard.streams.routes.subscribe();
+    let key = topic.subscription.key();
+    topic.opened.send_replace(Some(Ok(())));
+    tokio::select! {
+        () = until_routed(&mut routes, &key, false) => ControlFlow::Continue(()),
+        // The route goes on without streams, so the events that wait for the next one need these listeners.
+        grace = until_ended(guard, topic, Some(world)) => {
+            topic.listeners.stop_sending();
+            // Events that are unsettled by then are abandoned with the streams.
+            let _ = within(world, Deadline::after(world, grace), topic.listeners.settled()).await;
+            ControlFlow::Break(())
+        }
+    }
 }
 
 /// Waits until the presence of a route for the topic equals `has_one`.
@@ -414,20 +448,28 @@ async fn until_replaced(
     }
 }
 
-/// Waits until the streams are to end, and returns their grace period.
-async fn until_ended(guard: &TopicGuard, topic: &StreamTopic) -> Duration {
+/// Waits until the streams are to end, and returns their grace period. With a clock to `linger` by, the topic outlasts its last
+/// stream for longer than events wait for the next.
+async fn until_ended(
+    guard: &TopicGuard,
+    topic: &StreamTopic,
+    linger: Option<&dyn World>,
+) -> Duration {
     let mut stop = topic.stop.subscribe();
-    loop {
-        tokio::select! {
-            // The sender is in `topic`.
-            stopped = stop.wait_for(Option::is_some) => {
-                return stopped.ok().and_then(|grace| *grace).unwrap_or_default();
+    let unused = async {
+        loop {
+            topic.listeners.empty().await;
+            if let Some(world) = linger {
+                world.sleep(REOPENED_WITHIN * 2).await;
             }
-            () = topic.listeners.empty() => {
-                if guard.close_if_empty(&topic.listeners) {
-                    return Duration::ZERO;
-                }
+            if guard.close_if_empty(&topic.listeners) {
+                return;
             }
         }
+    };
+    tokio::select! {
+        // The sender is in `topic`.
+        stopped = stop.wait_for(Option::is_some) => stopped.ok().and_then(|grace| *grace).unwrap_or_default(),
+        () = unused => Duration::ZERO,
     }
 }

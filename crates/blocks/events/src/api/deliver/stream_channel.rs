@@ -1,124 +1,174 @@
-//! The channel of one streaming subscription: a bounded queue of events to the app, and the acknowledgements that come
-//! back.
+//! The channel of one streaming subscription: the events that wait to be sent to the app, and those that wait for its verdict.
+//!
+//! A verdict names only the `id` of its event, which is not unique: the events of different event streams often share one. So an event
+//! is not sent while another with its `id` has no verdict.
 
 use super::{
     delivery::{Context, Transport},
     event::Event,
-    grpc_app::{of_grpc, topic_event},
+    grpc_app::of_grpc,
     interruptions::Interruptions,
     listeners::Listeners,
+    stream_message,
 };
 use crate::{Verdict, api::observed};
-use futures_util::{
-    StreamExt,
-    stream::{self, BoxStream},
-};
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use futures_util::Stream;
 use http::HeaderMap;
 use outrigger_kernel::Deadline;
-use outrigger_proto::runtime::v1 as pb;
 use std::{
-    collections::{HashMap, HashSet, VecDeque},
-    future::pending,
+    collections::{HashMap, VecDeque},
+    pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{self, Poll, Waker},
 };
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-/// From this many unsettled events on, those that timed out are removed.
-const UNSETTLED_MAX: usize = 1_024;
-
-/// The events to send to the app; ends when the subscription does. Dropping it ends the stream.
-pub(crate) type Events = BoxStream<'static, pb::TopicEventRequest>;
-
-/// Takes the app's verdicts. Dropping it ends the stream.
+/// The transport over one stream. An event for which no verdict will come is released.
 #[derive(Debug)]
-pub(crate) struct Verdicts {
-    unsettled: Arc<Unsettled>,
-    _place: Membership,
-}
-
-impl Verdicts {
-    /// Settles the event `id` with a gRPC status. Returns false if no such event is pending, as after its timeout.
-    pub(crate) fn settle(&self, id: &str, status: i32) -> bool {
-        self.unsettled.settle(id, of_grpc(status))
-    }
-}
-
-/// The events that were sent to the app and are not settled yet, by event id.
-///
-/// The publisher chooses the id, so two events in flight may have the same. A verdict then settles the older one; each
-/// needs its own verdict anyway.
-#[derive(Debug, Default)]
-struct Unsettled(Mutex<HashMap<String, VecDeque<oneshot::Sender<Verdict>>>>);
-
-impl Unsettled {
-    fn add(&self, id: &str, verdict: oneshot::Sender<Verdict>) {
-        let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Events that timed out have been redelivered by now.
-        if events.len() >= UNSETTLED_MAX {
-            events.retain(|_, waiting| waiting.iter().any(|verdict| !verdict.is_closed()));
-        }
-        events.entry(id.to_owned()).or_default().push_back(verdict);
-    }
-
-    fn settle(&self, id: &str, verdict: Verdict) -> bool {
-        let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(waiting) = events.get_mut(id) else { return false };
-        waiting.retain(|verdict| !verdict.is_closed());
-        let settled = waiting.pop_front();
-        if waiting.is_empty() {
-            events.remove(id);
-        }
-        settled.is_some_and(|waiting| waiting.send(verdict).is_ok())
-    }
-}
-
-/// A queued event, and the sender for its verdict.
-type Queued = (pb::TopicEventRequest, oneshot::Sender<Verdict>);
-
-/// The deliveries that one stream has, and what becomes of them if the app ends it.
-#[derive(Debug)]
-pub(super) struct InFlight {
-    ids: Mutex<HashSet<String>>,
+pub(super) struct StreamChannel {
+    state: Mutex<State>,
+    /// Most events that the app has without a verdict.
+    sent_max: usize,
     interruptions: Arc<Interruptions>,
     /// Whether an event that keeps ending the stream has a dead-letter topic to go to.
     has_dead_letters: bool,
+    /// Cancelled when it is no longer [open](Stage::Open).
+    pub(super) leaving: CancellationToken,
 }
 
-impl InFlight {
-    pub(super) fn new(interruptions: Arc<Interruptions>, has_dead_letters: bool) -> Arc<Self> {
-        Arc::new(Self { ids: Mutex::default(), interruptions, has_dead_letters })
-    }
-
-    fn ids(&self) -> MutexGuard<'_, HashSet<String>> {
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+#[derive(Debug, Default)]
+struct State {
+    stage: Stage,
+    queued: VecDeque<Queued>,
+    /// By the `id` of the event.
+    sent: HashMap<String, Awaited, RandomState>,
+    /// Whether the event that was sent last is a suspect, which nothing may join.
+    has_sent_suspect: bool,
+    /// The sending side, while it has nothing to send.
+    sender: Option<Waker>,
 }
 
-/// Keeps a delivery among those [`InFlight`] until it is dropped.
-struct Sent<'a>(&'a InFlight, &'a str);
-
-impl Drop for Sent<'_> {
-    fn drop(&mut self) {
-        self.0.ids().remove(self.1);
-    }
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    #[default]
+    Open,
+    /// It sends nothing more, but takes verdicts.
+    Draining,
+    Ended,
 }
 
-/// The transport over one stream.
 #[derive(Debug)]
-pub(super) struct Queue {
-    events: mpsc::Sender<Queued>,
-    /// One permit for each event that the app may have unsettled.
-    permits: Semaphore,
-    /// Their number. A suspect takes all.
-    permit_count: u32,
-    in_flight: Arc<InFlight>,
-    /// Cancelled when the stream is to get no new events.
-    draining: CancellationToken,
+struct Queued {
+    id: String,
+    message: Bytes,
+    is_suspect: bool,
+    awaited: Awaited,
 }
 
-impl Transport for Queue {
-    const HAS_HEADERS: bool = false;
+#[derive(Debug)]
+struct Awaited {
+    delivery_id: String,
+    verdict: oneshot::Sender<Verdict>,
+}
+
+impl StreamChannel {
+    pub(super) fn new(
+        sent_max: usize,
+        interruptions: Arc<Interruptions>,
+        has_dead_letters: bool,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::default(),
+            sent_max,
+            interruptions,
+            has_dead_letters,
+            leaving: CancellationToken::new(),
+        })
+    }
+
+    /// Moves on to `stage`, and releases the events that can no longer get a verdict.
+    pub(super) fn advance_to(&self, stage: Stage) {
+        self.leaving.cancel();
+        let mut state = self.state();
+        state.stage = state.stage.max(stage);
+        state.queued.clear();
+        if state.stage == Stage::Ended {
+            state.sent.clear();
+        }
+        state.wake_sender();
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.state().stage == Stage::Ended
+    }
+
+    /// Queues an event, and waits for its verdict.
+    async fn verdict_on(&self, event: &Event, message: Bytes, is_suspect: bool) -> Option<Verdict> {
+        let (verdict, answer) = oneshot::channel();
+        {
+            let mut state = self.state();
+            if state.stage != Stage::Open {
+                return None;
+            }
+            let awaited = Awaited { delivery_id: event.delivery.id.clone(), verdict };
+            state.queued.push_back(Queued { id: event.id.clone(), message, is_suspect, awaited });
+            state.wake_sender();
+        }
+        let mut waiting = Waiting { channel: self, answer };
+        (&mut waiting.answer).await.ok()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// Takes the first queued event that may be sent now.
+    fn send_next(&mut self, sent_max: usize) -> Option<Bytes> {
+        let index = self.queued.iter().position(|next| !self.sent.contains_key(&next.id))?;
+        let must_be_alone = self.has_sent_suspect || self.queued[index].is_suspect;
+        if self.sent.len() >= if must_be_alone { 1 } else { sent_max } {
+            return None;
+        }
+        let Queued { id, message, is_suspect, awaited } = self.queued.remove(index)?;
+        self.has_sent_suspect = is_suspect;
+        self.sent.insert(id, awaited);
+        Some(message)
+    }
+
+    fn wake_sender(&mut self) {
+        let has_work = !self.queued.is_empty() || self.stage == Stage::Ended;
+        if let Some(sender) = self.sender.take_if(|_| has_work) {
+            sender.wake();
+        }
+    }
+}
+
+/// A wait for a verdict. If it is given up, as at a timeout, its event makes room for others.
+struct Waiting<'a> {
+    channel: &'a StreamChannel,
+    answer: oneshot::Receiver<Verdict>,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if self.answer.is_terminated() {
+            return;
+        }
+        self.answer.close();
+        let mut state = self.channel.state();
+        state.queued.retain(|queued| !queued.awaited.verdict.is_closed());
+        state.sent.retain(|_, awaited| !awaited.verdict.is_closed());
+        state.wake_sender();
+    }
+}
+
+impl Transport for Arc<StreamChannel> {
+    const IS_CALL: bool = false;
 
     async fn send(
         &self,
@@ -128,155 +178,95 @@ impl Transport for Queue {
         due: Deadline,
     ) -> Result<Vec<Verdict>, String> {
         let Some(event) = events.first() else { return Ok(Vec::new()) };
-        let message = match topic_event(event, &context.pubsub) {
+        let message = match stream_message::encode(event, &context.pubsub) {
             Ok(message) => message,
-            Err(reason) => return Ok(vec![Verdict::drop(reason)]),
+            Err(error) => return Ok(vec![Verdict::drop(error.to_string())]),
         };
-        let (id, InFlight { interruptions, has_dead_letters, .. }) =
-            (&event.delivery.id, &*self.in_flight);
-        let suspect = interruptions.suspect(id);
-        if let Some(poison) = suspect.filter(|it| it.is_poison() && *has_dead_letters) {
-            interruptions.forget(id);
-            return Ok(vec![Verdict::drop(poison.reason())]);
-        }
-        let (settle, verdict) = oneshot::channel();
-        let queued = async {
-            if let Some(suspect) = suspect {
-                let topic = (&*context.pubsub, &*context.topic);
-                observed::undelivered(
-                    &context.target.metrics,
-                    topic,
-                    &event.json,
-                    &suspect.reason(),
-                );
-                let half = due.remaining(context.world().mono()) / 2;
-                context.world().sleep(suspect.pause().min(half)).await;
+        let id = &event.delivery.id;
+        let suspect = self.interruptions.suspect(id);
+        if let Some(suspect) = suspect {
+            if suspect.is_poison() && self.has_dead_letters {
+                self.interruptions.forget(id);
+                return Ok(vec![Verdict::drop(suspect.reason())]);
             }
-            let count = if suspect.is_some() { self.permit_count } else { 1 };
-            let place = self.permits.acquire_many(count).await.ok()?;
-            self.in_flight.ids().insert(id.clone());
-            let sent = Sent(&self.in_flight, id);
-            self.events.send((message, settle)).await.ok()?;
-            Some((place, sent))
-        };
-        let place = tokio::select! {
-            place = queued => place,
-            () = self.draining.cancelled() => None,
-        };
-        let verdict = if place.is_some() { verdict.await.ok() } else { None };
-        match verdict {
-            Some(verdict) => {
-                interruptions.forget(id);
-                Ok(vec![verdict])
-            }
-            None if self.draining.is_cancelled() => Ok(vec![Verdict::Release]),
-            // `StreamListener::deliver` knows that it is gone.
-            None => pending().await,
+            observed::undelivered(
+                &context.target.metrics,
+                (&context.pubsub, &context.topic),
+                &event.json,
+                &suspect.reason(),
+            );
+            let pause = suspect.pause().min(due.remaining(context.world().mono()) / 2);
+            self.leaving.run_until_cancelled(context.world().sleep(pause)).await;
         }
+        let Some(verdict) = self.verdict_on(event, message, suspect.is_some()).await else {
+            return Ok(vec![Verdict::Release]);
+        };
+        self.interruptions.forget(id);
+        Ok(vec![verdict])
     }
 }
 
-/// A stream's membership among the listeners. Each direction has a clone, and dropping either ends the membership.
+/// A stream's place among the listeners. Each direction has a clone, and dropping either ends the stream.
 #[derive(Clone, Debug)]
 pub(super) struct Membership {
     pub(super) listeners: Arc<Listeners>,
     pub(super) number: u64,
-    /// Cancelled when the stream has ended, or is to end.
-    pub(super) gone: CancellationToken,
-    /// Cancelled when the stream is to get no new events.
-    pub(super) draining: CancellationToken,
-    pub(super) in_flight: Arc<InFlight>,
+    pub(super) channel: Arc<StreamChannel>,
+}
+
+impl Membership {
+    /// The two directions of the stream.
+    pub(super) fn into_stream(self) -> (Events, Verdicts) {
+        (Events(self.clone()), Verdicts(self))
+    }
 }
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        // Otherwise the runtime has ended the stream.
-        if !self.gone.is_cancelled() && !self.draining.is_cancelled() {
-            self.in_flight.interruptions.add(self.in_flight.ids().drain());
-        }
-        // Before the cancellation, so that the stream gets no further event.
+        // First, so that the events which are released here do not come back to it.
         self.listeners.leave(self.number);
-        self.gone.cancel();
-    }
-}
-
-/// The channel of a stream that is registered and about to begin.
-pub(super) struct StreamChannel {
-    place: Membership,
-    queued: mpsc::Receiver<Queued>,
-}
-
-impl StreamChannel {
-    /// A channel for at most `in_flight` unsettled events, and its sending end.
-    pub(super) fn new(place: Membership, in_flight: usize) -> (Self, Queue) {
-        let (events, queued) = mpsc::channel(in_flight);
-        let queue = Queue {
-            events,
-            permits: Semaphore::new(in_flight),
-            permit_count: u32::try_from(in_flight).unwrap_or(1),
-            in_flight: Arc::clone(&place.in_flight),
-            draining: place.draining.clone(),
-        };
-        (Self { place, queued }, queue)
-    }
-
-    /// The two directions of the stream.
-    pub(super) fn into_stream(self) -> (Events, Verdicts) {
-        let Self { place, queued } = self;
-        let (gone, unsettled) = (place.gone.clone(), Arc::<Unsettled>::default());
-        let events = events(queued, Arc::clone(&unsettled), place.clone());
-        let events = events.take_until(gone.cancelled_owned()).boxed();
-        (events, Verdicts { unsettled, _place: place })
-    }
-}
-
-/// Turns the queue into the stream of events, and registers each as unsettled.
-fn events(
-    queued: mpsc::Receiver<Queued>,
-    unsettled: Arc<Unsettled>,
-    place: Membership,
-) -> impl futures_util::Stream<Item = pb::TopicEventRequest> {
-    stream::unfold((queued, unsettled, place), |(mut queued, unsettled, place)| async move {
-        loop {
-            let (event, verdict) = queued.recv().await?;
-            // An event that timed out in the queue has been redelivered by now.
-            if !verdict.is_closed() && !place.draining.is_cancelled() {
-                unsettled.add(&event.id, verdict);
-                return Some((event, (queued, unsettled, place)));
-            }
+        let mut state = self.channel.state();
+        // Otherwise the runtime has ended the stream.
+        if std::mem::replace(&mut state.stage, Stage::Ended) == Stage::Open {
+            self.channel
+                .interruptions
+                .add(state.sent.values().map(|awaited| awaited.delivery_id.clone()));
         }
-    })
+        drop(state);
+        self.channel.advance_to(Stage::Ended);
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::Unsettled;
-    use crate::Verdict;
-    use tokio::sync::oneshot;
+/// The encoded `TopicEventRequest`s to send to the app. They end when the subscription does.
+#[derive(Debug)]
+pub(crate) struct Events(Membership);
 
-    #[tokio::test]
-    async fn verdicts_find_their_events() {
-        let unsettled = Unsettled::default();
-        let sent = |id: &str| {
-            let (settle, verdict) = oneshot::channel();
-            unsettled.add(id, settle);
-            verdict
-        };
-        let (first, mut second) = (sent("a"), sent("a"));
-        assert!(unsettled.settle("a", Verdict::Ack));
-        assert_eq!(first.await, Ok(Verdict::Ack));
-        assert!(second.try_recv().is_err());
-        assert!(unsettled.settle("a", Verdict::drop("no")));
-        assert_eq!(second.await, Ok(Verdict::drop("no")));
-        assert!(!unsettled.settle("a", Verdict::Ack) && !unsettled.settle("b", Verdict::Ack));
+impl Stream for Events {
+    type Item = Bytes;
 
-        // A cancelled delivery, then a live one.
-        drop(sent("c"));
-        let third = sent("c");
-        assert!(unsettled.settle("c", Verdict::Ack));
-        assert_eq!(third.await, Ok(Verdict::Ack));
-        drop(sent("d"));
-        assert!(!unsettled.settle("d", Verdict::Ack));
-        assert!(unsettled.0.lock().unwrap().is_empty());
+    fn poll_next(self: Pin<&mut Self>, context: &mut task::Context<'_>) -> Poll<Option<Bytes>> {
+        let channel = &self.0.channel;
+        let mut state = channel.state();
+        let next = state.send_next(channel.sent_max);
+        if next.is_some() || state.stage == Stage::Ended {
+            return Poll::Ready(next);
+        }
+        state.sender = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+/// Takes the app's verdicts.
+#[derive(Debug)]
+pub(crate) struct Verdicts(Membership);
+
+impl Verdicts {
+    /// Settles the event `id` with a gRPC status. Returns false if no such event is pending, as after its timeout.
+    pub(crate) fn settle(&self, id: &str, status: i32) -> bool {
+        let mut state = self.0.channel.state();
+        let awaited = state.sent.remove(id);
+        state.wake_sender();
+        drop(state);
+        awaited.is_some_and(|awaited| awaited.verdict.send(of_grpc(status)).is_ok())
     }
 }

@@ -159,7 +159,7 @@ impl Subscription {
         SubscribeOptions {
             max_in_flight: in_flight(component),
             batch: self.bulk,
-            retry: retry(component, self.dead_letter_topic.is_some()),
+            retry: retry_policy(component, self.dead_letter_topic.is_some()),
             dead_letter_topic: self.dead_letter_topic.clone(),
             delivery_timeout: component.inbound.timeout,
             metadata: self.metadata.clone(),
@@ -201,7 +201,8 @@ pub(crate) fn in_flight(component: &PubsubComponent) -> u32 {
 }
 
 /// The retry policy for events of `component`. The default is a few retries with `dead_letters`, and unlimited without.
-pub(crate) fn retry(component: &PubsubComponent, dead_letters: bool) -> Retry {
+#[must_use]
+pub fn retry_policy(component: &PubsubComponent, dead_letters: bool) -> Retry {
     component.inbound.retry.clone().unwrap_or_else(|| without_policy(dead_letters))
 }
 

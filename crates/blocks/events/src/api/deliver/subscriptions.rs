@@ -123,6 +123,10 @@ impl Subscriptions {
         })
     }
 
+    pub(super) fn target(&self) -> &DeliveryTarget {
+        &self.shared.target
+    }
+
     /// Creates an empty set. Streams can be opened at once; other subscriptions wait for [`Subscriptions::start`].
     #[must_use]
     pub fn new(target: DeliveryTarget) -> Self {

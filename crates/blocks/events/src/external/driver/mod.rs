@@ -3,9 +3,9 @@
 //!
 //! One task per subscription owns all its state. It is like the embedded broker's dispatcher without a log: the
 //! external broker distributes messages among the group's members, and failed messages wait in memory. A failed reader
-//! is replaced after a backoff that grows to [`PAUSES`]`.1`; deliveries in flight continue meanwhile.
+//! is replaced after a backoff that grows to a second; deliveries in flight continue meanwhile.
 
-mod deliveries;
+mod source;
 
 use super::{
     ExternalBroker, Reader, Receipt, Received,
@@ -14,24 +14,21 @@ use super::{
     messages::{Item, Messages},
 };
 use crate::{
-    consumers::{Consumers, Subscriber},
-    dispatch::{
-        Running,
-        deliveries::{Command, CommandSender},
-        elapsed, finished,
-    },
+    consumers::Subscriber,
+    delivery::{Command, CommandSender, Machine, Next, Outcome, Runner, Source},
+    dispatch::{Running, elapsed, finished},
     error::SubscribeError,
     member::{PAUSE_MAX, TICK},
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, Wall, World, within};
-use outrigger_resilience::Backoff;
-use outrigger_work::{Streak, Tracked, Tracker};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within};
+use outrigger_work::{Pauses, Streak, Tracked, Tracker};
+use source::{ALL_VERDICTS, ReaderSource};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
-/// First and longest backoff before a new reader is opened.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// The backoff before a new reader is opened.
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
 /// The timeout of every request to the broker, except waiting for messages.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a paused subscription stays in its group: an app that only restarts causes no rebalance.
@@ -46,16 +43,6 @@ const HELD_MAX: (usize, usize) = (10_000, 32 * 1024 * 1024);
 const READ_MAX: usize = 1_000;
 
 type Settled = (Vec<Arc<str>>, Result<(), String>);
-/// A message that was given up, and the result of publishing its dead letter.
-type DeadLettered = (Item, Result<(), String>);
-
-/// A delivery in flight.
-struct InFlightItems {
-    items: Vec<Item>,
-    /// `None` once it was aborted.
-    task: Option<TaskHandle>,
-    _listed: Option<Tracked<Held>>,
-}
 
 /// The inputs of a driver.
 pub(super) struct DriverStart {
@@ -72,25 +59,15 @@ pub(super) struct DriverStart {
 }
 
 pub(super) struct Driver {
-    broker: Arc<dyn ExternalBroker>,
+    source: ReaderSource,
+    machine: Machine<Item>,
+    runner: Runner,
     world: Arc<dyn World>,
-    subscriber: Arc<Subscriber>,
-    copies: Option<Copies>,
-    held: Tracker<Held>,
     started_at: Wall,
     member: String,
-    topic: Arc<str>,
-    commands: CommandSender,
     inbox: mpsc::UnboundedReceiver<Command>,
-    consumers: Consumers,
-    messages: Messages,
-    /// Tells the messages without an id from those that another driver has numbered.
-    salt: u64,
-    in_flight: HashMap<u64, InFlightItems>,
-    /// The number of messages in flight.
-    in_flight_count: usize,
-    deliveries: u64,
-    reader: Option<Arc<dyn Reader>>,
+    /// The entries of first attempts in `held`, by the number of their delivery.
+    listed_deliveries: HashMap<u64, Tracked<Held>>,
     /// The entry of the latest reader in `held`.
     listed_reader: Option<Tracked<Held>>,
     reading: Running<Result<Vec<Received>, String>>,
@@ -104,7 +81,6 @@ pub(super) struct Driver {
     failures: u32,
     /// Those failures, and their entry in `held`.
     unread: Option<(Streak, Tracked<Held>)>,
-    dead_lettering: FuturesUnordered<BoxFuture<'static, DeadLettered>>,
     /// Since when the consumer accepts no deliveries.
     idle_since: Option<Mono>,
     timer: Option<(Mono, BoxFuture<'static, ()>)>,
@@ -114,27 +90,30 @@ impl Driver {
     pub(super) fn new(start: DriverStart, inbox: mpsc::UnboundedReceiver<Command>) -> Self {
         let DriverStart { broker, world, subscriber, copies, held, member, reader, commands } =
             start;
-        let mut consumers = Consumers::default();
-        consumers.join(Arc::clone(&subscriber));
-        let mut driver = Self {
+        let mut machine = Machine::new(Arc::clone(&world));
+        machine.consumers.join(Arc::clone(&subscriber));
+        let source = ReaderSource {
             topic: subscriber.options.topic.as_str().into(),
-            connect_at: world.mono(),
-            started_at: world.wall(),
             salt: world.random(),
             broker,
-            world,
+            world: Arc::clone(&world),
             subscriber,
             copies,
             held,
-            member,
-            commands,
-            inbox,
-            consumers,
             messages: Messages::default(),
-            in_flight: HashMap::new(),
-            in_flight_count: 0,
-            deliveries: 0,
             reader: None,
+            dead_lettering: FuturesUnordered::new(),
+        };
+        let mut driver = Self {
+            source,
+            machine,
+            runner: Runner::new(Arc::clone(&world), commands),
+            connect_at: world.mono(),
+            started_at: world.wall(),
+            world,
+            member,
+            inbox,
+            listed_deliveries: HashMap::new(),
             listed_reader: None,
             reading: None,
             settling: None,
@@ -143,7 +122,6 @@ impl Driver {
             connecting: None,
             failures: 0,
             unread: None,
-            dead_lettering: FuturesUnordered::new(),
             idle_since: None,
             timer: None,
         };
@@ -158,8 +136,8 @@ impl Driver {
                 self.handle_command(command);
             }
             let now = self.world.mono();
-            self.messages.wake(now);
-            self.start_deliveries();
+            self.source.messages.wake(now);
+            self.start_deliveries(now);
             self.start_settling();
             if self.is_done() {
                 break;
@@ -167,16 +145,20 @@ impl Driver {
             self.read_or_leave(now);
             self.start_heartbeat(now);
             self.set_timer(now);
-            let owns_lanes = self.reader.as_ref().is_some_and(|reader| reader.limits_lanes());
-            let may_go_stale = owns_lanes && self.messages.held().0 > 0;
+            let owns_lanes =
+                self.source.reader.as_ref().is_some_and(|reader| reader.limits_lanes());
+            let may_go_stale = owns_lanes && self.source.messages.held().0 > 0;
             tokio::select! {
                 biased;
                 (ids, result) = finished(&mut self.settling) => match result {
-                    Ok(()) => self.messages.settled(&ids),
+                    Ok(()) => self.source.messages.settled(&ids),
                     Err(error) => self.lost(&error),
                 },
+                ended = self.runner.ordered_outcomes() => {
+                    ended.into_iter().for_each(|(number, outcome)| self.finish(number, outcome));
+                }
                 Some(command) = self.inbox.recv() => self.handle_command(command),
-                Some(dead_lettered) = self.dead_lettering.next() => self.on_dead_lettered(dead_lettered),
+                Some(dead_lettered) = self.source.dead_lettering.next() => self.source.on_dead_lettered(dead_lettered),
                 result = finished(&mut self.heartbeat) => {
                     if let Err(error) = result {
                         self.lost(&error);
@@ -196,14 +178,16 @@ impl Driver {
 
     fn handle_command(&mut self, command: Command) {
         match command {
-            Command::Pause { subscriber, paused } => self.consumers.pause(&subscriber, paused),
-            Command::Leave { subscriber, reply } => self.consumers.leave(&subscriber, reply, 1),
-            Command::TakeBack { .. } | Command::TakeBackAll => {
-                for delivered in self.in_flight.values_mut() {
-                    delivered.task.take().into_iter().for_each(TaskHandle::abort);
-                }
+            Command::Pause { subscriber, paused } => {
+                self.machine.consumers.pause(&subscriber, paused)
             }
-            Command::Ended { delivery, outcome } => self.apply_verdicts(delivery, outcome),
+            Command::Leave { subscriber, reply } => {
+                self.machine.consumers.leave(&subscriber, reply, ALL_VERDICTS)
+            }
+            Command::TakeBack { .. } | Command::TakeBackAll => {
+                self.runner.cancel(self.machine.deliveries_to(|_| true));
+            }
+            Command::Ended { delivery, outcome } => self.finish(delivery, outcome),
             // The command only wakes the loop, which reads the new limit.
             Command::SetInFlightLimit { .. } => {}
             // These are for a dispatcher of several subscriptions.
@@ -211,10 +195,41 @@ impl Driver {
         }
     }
 
+    fn start_deliveries(&mut self, now: Mono) {
+        loop {
+            // The bytes in flight are limited by what is read.
+            let started = match self.machine.next_delivery(&mut self.source, now, usize::MAX) {
+                Next::Deliver(started) => started,
+                Next::AskAgain => continue,
+                Next::Wait => return,
+            };
+            if let Some(item) =
+                self.machine.messages_of(started.number).iter().find(|item| item.failed == 0)
+            {
+                // A message is not late for a subscription that did not exist yet.
+                let published_at = item.message.published_at.unwrap_or_else(|| self.world.wall());
+                let listed =
+                    self.source.list(item, published_at.max(self.started_at), HeldState::InFlight);
+                self.listed_deliveries.insert(started.number, listed);
+            }
+            self.runner.run(started);
+        }
+    }
+
+    fn finish(&mut self, number: u64, outcome: Outcome) {
+        self.runner.forget(number);
+        self.listed_deliveries.remove(&number);
+        self.machine.finish(&mut self.source, number, outcome);
+    }
+
     /// Whether the subscription is leaving and has no work in progress.
     fn is_done(&self) -> bool {
-        let under_way = !self.in_flight.is_empty() || !self.dead_lettering.is_empty();
-        if !self.consumers.is_leaving(&self.subscriber) || under_way || self.settling.is_some() {
+        let under_way =
+            self.machine.messages_in_flight() > 0 || !self.source.dead_lettering.is_empty();
+        if !self.machine.consumers.is_leaving(&self.source.subscriber)
+            || under_way
+            || self.settling.is_some()
+        {
             return false;
         }
         true
@@ -224,13 +239,13 @@ impl Driver {
 
     /// Starts a read or a reconnect, or leaves the group while the consumer accepts no deliveries.
     fn read_or_leave(&mut self, now: Mono) {
-        if !self.consumers.any_active() {
+        if !self.machine.consumers.any_active() {
             let since = *self.idle_since.get_or_insert(now);
             if since.plus(IDLE_TIMEOUT) <= now
-                && self.in_flight.is_empty()
-                && self.dead_lettering.is_empty()
+                && self.machine.messages_in_flight() == 0
+                && self.source.dead_lettering.is_empty()
                 && self.settling.is_none()
-                && !self.messages.has_last_delivery()
+                && !self.source.messages.has_last_delivery()
             {
                 self.leave_for_now();
             }
@@ -240,25 +255,25 @@ impl Driver {
         if self.reading.is_some() || self.connecting.is_some() {
             return;
         }
-        let Some(reader) = &self.reader else {
+        let Some(reader) = &self.source.reader else {
             if self.connect_at <= now {
                 self.connecting = Some(self.connect());
             }
             return;
         };
-        let (messages, bytes) = self.messages.held();
+        let (messages, bytes) = self.source.messages.held();
         if messages >= HELD_MAX.0 || bytes >= HELD_MAX.1 {
             return;
         }
         // Prefetch 1.5 times the in-flight limit: enough to keep the consumer busy, without starving other members.
-        let in_flight_limit = self.subscriber.in_flight_limit();
-        let ahead = if self.broker.is_ordered() {
+        let in_flight_limit = self.source.subscriber.in_flight_limit();
+        let ahead = if self.source.broker.is_ordered() {
             messages
-        } else if self.messages.retries() > 0 {
+        } else if self.source.messages.retries() > 0 {
             // Retries may fill every place for ever.
-            self.messages.available() - self.messages.retries()
+            self.source.messages.available() - self.source.messages.retries()
         } else {
-            self.in_flight_count + self.messages.available()
+            self.machine.messages_in_flight() + self.source.messages.available()
         };
         let room = (in_flight_limit + in_flight_limit / 2).saturating_sub(ahead).min(READ_MAX);
         let room = if reader.limits_lanes() { READ_MAX } else { room };
@@ -272,9 +287,12 @@ impl Driver {
         match result {
             Ok(messages) => {
                 (self.failures, self.unread) = (0, None);
-                let (now, common) = (self.world.mono(), self.broker.is_ordered().then_some(0));
+                let (now, common) =
+                    (self.world.mono(), self.source.broker.is_ordered().then_some(0));
                 for message in messages {
-                    self.messages.read(Received { lane: common.or(message.lane), ..message }, now);
+                    self.source
+                        .messages
+                        .read(Received { lane: common.or(message.lane), ..message }, now);
                 }
             }
             Err(error) => self.lost(&error),
@@ -282,7 +300,8 @@ impl Driver {
     }
 
     fn connect(&self) -> BoxFuture<'static, Result<Arc<dyn Reader>, SubscribeError>> {
-        let (broker, subscriber) = (Arc::clone(&self.broker), Arc::clone(&self.subscriber));
+        let (broker, subscriber) =
+            (Arc::clone(&self.source.broker), Arc::clone(&self.source.subscriber));
         let (world, member) = (Arc::clone(&self.world), self.member.clone());
         Box::pin(async move {
             let options = &subscriber.options;
@@ -296,7 +315,7 @@ impl Driver {
     fn on_connected(&mut self, result: Result<Arc<dyn Reader>, SubscribeError>) {
         match result {
             Ok(reader) => {
-                tracing::info!(topic = %self.topic, group = self.group(), "reading again");
+                tracing::info!(topic = %self.source.topic, group = self.group(), "reading again");
                 self.use_reader(reader);
             }
             Err(error) => self.pause_after(&error.to_string()),
@@ -307,13 +326,13 @@ impl Driver {
         // Messages in flight may have gone without a heartbeat for a while.
         self.heartbeat_at = reader.lease().map(|_| self.world.mono());
         self.listed_reader = Some(self.list_own(HeldState::Reading(Arc::downgrade(&reader))));
-        self.reader = Some(reader);
+        self.source.reader = Some(reader);
     }
 
     /// Lists the state of the subscription as a whole.
     fn list_own(&self, state: HeldState) -> Tracked<Held> {
-        let subscriber = Arc::clone(&self.subscriber);
-        self.held.add(Held { subscriber, id: Arc::default(), since: self.started_at, state })
+        let subscriber = Arc::clone(&self.source.subscriber);
+        self.source.held.add(Held { subscriber, id: Arc::default(), since: self.started_at, state })
     }
 
     /// Discards a failed reader, and schedules a reconnect.
@@ -325,28 +344,28 @@ impl Driver {
     fn pause_after(&mut self, error: &str) {
         self.failures = self.failures.saturating_add(1);
         if self.failures == 1 {
-            tracing::warn!(topic = %self.topic, group = self.group(), error, "cannot read from the broker; retrying");
+            tracing::warn!(topic = %self.source.topic, group = self.group(), error, "cannot read from the broker; retrying");
         } else {
-            tracing::debug!(topic = %self.topic, group = self.group(), error, "still not reading");
+            tracing::debug!(topic = %self.source.topic, group = self.group(), error, "still not reading");
         }
         let mut streak = self.unread.take().map(|(streak, _)| streak).unwrap_or_default();
         streak.fail(self.world.wall(), error.to_owned());
         self.unread = Some((streak.clone(), self.list_own(HeldState::Unread(streak))));
-        let pause = Backoff::exponential(PAUSES.0, PAUSES.1);
-        let pause = pause.delay(self.failures, self.world.random()).min(PAUSES.1);
+        let pause = PAUSES.after(self.failures);
         self.connect_at = self.world.mono().plus(pause);
     }
 
     fn drop_reader(&mut self) {
-        (self.reader, self.reading, self.settling, self.heartbeat) = (None, None, None, None);
+        (self.source.reader, self.reading, self.settling, self.heartbeat) =
+            (None, None, None, None);
         self.heartbeat_at = None;
-        self.messages.lost();
+        self.source.messages.lost();
     }
 
     /// Leaves the group temporarily, and releases the prefetched messages to other members.
     fn leave_for_now(&mut self) {
-        let Some(reader) = self.reader.take() else { return };
-        let (receipts, world) = (self.messages.receipts(false), Arc::clone(&self.world));
+        let Some(reader) = self.source.reader.take() else { return };
+        let (receipts, world) = (self.source.messages.receipts(false), Arc::clone(&self.world));
         self.drop_reader();
         // The next reader has the same name, and must not have its messages released.
         self.connect_at = world.mono().plus(RELEASE_TIMEOUT);
@@ -357,22 +376,25 @@ impl Driver {
     /// Leaves the group, and then notifies the subscriber.
     async fn end(mut self) {
         self.reading = None;
-        let settled = self.messages.is_settled(self.reader.is_some() && self.failures == 0);
-        let receipts = self.messages.receipts(false);
-        if let Some(reader) = self.reader.take() {
+        let settled =
+            self.source.messages.is_settled(self.source.reader.is_some() && self.failures == 0);
+        let receipts = self.source.messages.receipts(false);
+        if let Some(reader) = self.source.reader.take() {
             give_back(reader, receipts, Arc::clone(&self.world)).await;
         }
         // If verdicts are not settled, their messages are read again, and the subscriber's reply is dropped instead of
         // sent.
-        self.consumers.remove_left(u64::from(settled));
+        self.machine.consumers.remove_left(if settled { ALL_VERDICTS } else { 0 });
     }
 
     // Settling and heartbeats.
 
     fn start_settling(&mut self) {
-        let Some(reader) = self.reader.as_ref().filter(|_| self.settling.is_none()) else { return };
-        let (ids, mut receipts): (_, Vec<_>) = self.messages.take_done().into_iter().unzip();
-        let late = self.messages.take_late();
+        let Some(reader) = self.source.reader.as_ref().filter(|_| self.settling.is_none()) else {
+            return;
+        };
+        let (ids, mut receipts): (_, Vec<_>) = self.source.messages.take_done().into_iter().unzip();
+        let late = self.source.messages.take_late();
         receipts.extend(late.into_iter().filter(|_| reader.takes_earlier_receipts()));
         if receipts.is_empty() {
             return;
@@ -385,14 +407,14 @@ impl Driver {
     }
 
     fn start_heartbeat(&mut self, now: Mono) {
-        let Some(reader) = self.reader.as_ref().filter(|_| self.heartbeat.is_none()) else {
+        let Some(reader) = self.source.reader.as_ref().filter(|_| self.heartbeat.is_none()) else {
             return;
         };
         if self.heartbeat_at.is_none_or(|at| at > now) {
             return;
         }
         self.heartbeat_at = reader.lease().map(|lease| now.plus(lease));
-        let receipts = self.messages.receipts(reader.takes_earlier_receipts());
+        let receipts = self.source.messages.receipts(reader.takes_earlier_receipts());
         if !receipts.is_empty() {
             let (reader, world) = (Arc::clone(reader), Arc::clone(&self.world));
             self.heartbeat =
@@ -401,13 +423,13 @@ impl Driver {
     }
 
     fn set_timer(&mut self, now: Mono) {
-        let ready = self.ready();
-        let batch = self.consumers.batch_due(ready).filter(|_| ready.messages > 0);
+        let ready = self.source.ready();
+        let batch = self.machine.consumers.batch_due(ready).filter(|_| ready.messages > 0);
         let connect = Some(self.connect_at).filter(|_| self.idle_since.is_none());
-        let connect = connect.filter(|_| self.reader.is_none() && self.connecting.is_none());
+        let connect = connect.filter(|_| self.source.reader.is_none() && self.connecting.is_none());
         let rest = self.idle_since.map(|since| since.plus(IDLE_TIMEOUT)).filter(|at| *at > now);
         let keep = self.heartbeat_at.filter(|_| self.heartbeat.is_none());
-        let due = [self.messages.next_due(), batch, connect, rest, keep];
+        let due = [self.source.messages.next_due(), batch, connect, rest, keep];
         let due = due.into_iter().flatten().min();
         if self.timer.as_ref().map(|(at, _)| *at) != due {
             self.timer = due.map(|at| (at, self.world.sleep(at.since(now))));
@@ -415,16 +437,7 @@ impl Driver {
     }
 
     fn group(&self) -> &str {
-        &self.subscriber.options.group
-    }
-}
-
-impl Drop for Driver {
-    /// Cancels the deliveries in flight.
-    fn drop(&mut self) {
-        for task in self.in_flight.drain().filter_map(|(_, delivered)| delivered.task) {
-            task.abort();
-        }
+        &self.source.subscriber.options.group
     }
 }
 

@@ -65,8 +65,8 @@ impl Shared {
 
     /// Stays a member, and returns if the others have removed it. Asks for a scan when it leads and someone may have left records.
     pub(super) async fn stay_member(&self) {
-        // In a store that cannot list its keys, nobody could take over.
-        while self.store.list(&self.prefix, None, 1).await.is_err() {
+        // If the store does not let it list the keys, nobody could take over.
+        while self.list(None, 1).await.is_err() {
             self.world.sleep(HEARTBEAT).await;
         }
         let (mut missed, mut departures) = (BTreeMap::<Member, u32>::new(), None);

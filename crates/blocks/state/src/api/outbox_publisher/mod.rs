@@ -14,16 +14,22 @@
 //! | file | what |
 //! |---|---|
 //! | `record.rs` | the key and value of a record |
+//! | `pointers.rs` | the keys that give records their order, and make them findable |
+//! | `commit.rs` | the transaction |
+//! | `line.rs` | records that wait for those of other publishers |
 //! | `members.rs` | which publishers live, and which one sees to the records of the others |
-//! | `task.rs` | publishing records, from memory or from a scan of the store |
+//! | `task.rs` | giving records to the relay, from memory or from a scan of the store |
 
+mod commit;
+mod line;
 mod members;
+mod pointers;
 mod record;
 mod task;
 #[cfg(test)]
 mod tests;
 
-use crate::{Change, Encryption, ExternalStore, KeyPrefix};
+use crate::{Encryption, ExternalStore, KeyPrefix};
 use outrigger_events::{AnyBroker, NewMessage};
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_work::Streak;
@@ -34,14 +40,16 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell};
 use tokio_util::sync::CancellationToken;
 
 /// Most records, and most bytes of them, that wait in memory; a scan finds the others.
 const QUEUED_MAX: (usize, usize) = (1_000, 32 * 1024 * 1024);
 /// How long a transaction may take effect after its client has gone, or its answer was lost.
 const LATE_COMMIT: Duration = Duration::from_secs(5);
-/// Timeout of a publish or a store operation.
+/// How many locks the pointers share.
+const TURNS: usize = 1_024;
+/// Timeout of a store operation.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Publishes the events of one state store, until it is closed or dropped.
@@ -61,6 +69,9 @@ struct Shared {
     /// The start of the keys of the component's state.
     key_prefix: String,
     backlog: Mutex<Backlog>,
+    /// Locks for pointers, by a hash of the key.
+    turns: Vec<tokio::sync::Mutex<()>>,
+    commits_any_keys: OnceCell<bool>,
     /// Wakes the task when the backlog has changed.
     changed: Notify,
     closing: CancellationToken,
@@ -119,6 +130,8 @@ impl OutboxPublisher {
             app: app.to_owned(),
             key_prefix,
             backlog: Mutex::new(Backlog::new(&*world)),
+            turns: (0..TURNS).map(|_| tokio::sync::Mutex::default()).collect(),
+            commits_any_keys: OnceCell::new(),
             world,
             changed: Notify::new(),
             closing: CancellationToken::new(),
@@ -129,7 +142,7 @@ impl OutboxPublisher {
         Self(shared)
     }
 
-    /// Whether a key of an external store belongs to a publisher, and so is no state. Only the value of the list of members is a JSON object.
+    /// Whether a key of an external store belongs to a publisher, and so is no state. The value of a record is a JSON list, and any other an object.
     #[must_use]
     pub fn owns(key: &str) -> bool {
         key.strip_prefix("outbox||").is_some_and(|rest| rest.contains("||"))
@@ -146,24 +159,6 @@ impl OutboxPublisher {
     pub async fn close(&self) {
         self.0.closing.cancel();
         self.0.closed.cancelled().await;
-    }
-
-    /// Returns the change that stores `events`, to be committed with the rest of a transaction, and their record.
-    /// `sibling_key` is a key of that transaction.
-    pub(super) fn pack(
-        &self,
-        events: Vec<NewMessage>,
-        sibling_key: &str,
-    ) -> (Change, PendingRecord<'_>) {
-        let shared = &*self.0;
-        let mut backlog = shared.backlog();
-        let (time, sequence) = backlog.newest;
-        backlog.newest = (time.max(shared.world.wall().0), sequence.wrapping_add(1));
-        let key = shared.record_key(backlog.id, backlog.newest, sibling_key);
-        backlog.known.insert(key.clone());
-        drop(backlog);
-        let record = Record { key, events };
-        (record.change(), PendingRecord { shared, record: Some(record) })
     }
 }
 
@@ -210,6 +205,16 @@ impl Backlog {
 }
 
 impl Shared {
+    /// The record of a transaction that is about to begin, and of which `sibling_key` is a key.
+    fn new_record(&self, events: Vec<NewMessage>, sibling_key: &str) -> Record {
+        let mut backlog = self.backlog();
+        let (time, sequence) = backlog.newest;
+        backlog.newest = (time.max(self.world.wall().0), sequence.wrapping_add(1));
+        let key = self.record_key(backlog.id, backlog.newest, sibling_key);
+        backlog.known.insert(key.clone());
+        Record { key, events, links: record::Links::default() }
+    }
+
     fn id(&self) -> u32 {
         self.backlog().id
     }

@@ -16,6 +16,16 @@ use std::collections::BTreeMap;
 pub(super) struct Record {
     pub(super) key: String,
     pub(super) events: Vec<NewMessage>,
+    pub(super) links: Links,
+}
+
+/// How a record is tied to others; see `pointers.rs`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Links {
+    /// The keys of the records that must be published before it.
+    pub(super) after: Vec<String>,
+    /// The keys of the pointers that its transaction has made name it.
+    pub(super) pointers: Vec<String>,
 }
 
 /// An event as it is written to the store.
@@ -30,6 +40,9 @@ struct StoredEvent {
     /// In milliseconds since 1970.
     #[serde(default)]
     not_before: Option<u64>,
+    /// Those of the record, in its first event: the value has to stay a list of events for earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    links: Option<Links>,
 }
 
 /// What the key of a record says.
@@ -48,8 +61,7 @@ impl Shared {
         sibling_key: &str,
     ) -> String {
         let Self { prefix, scope, .. } = self;
-        let braced = sibling_key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
-        let tag = braced.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(sibling_key);
+        let tag = hash_tag(sibling_key);
         format!("{prefix}{time:016x}{id:08x}{sequence:08x}{scope}{{{tag}}}")
     }
 
@@ -70,16 +82,23 @@ impl Shared {
     }
 }
 
+/// The part of `key` by which clusters place it.
+pub(super) fn hash_tag(key: &str) -> &str {
+    let braced = key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+    braced.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(key)
+}
+
 impl Record {
     pub(super) fn read(key: String, value: &[u8]) -> Option<Self> {
         let stored: Vec<StoredEvent> = serde_json::from_slice(value).ok()?;
+        let links = stored.first().and_then(|first| first.links.clone()).unwrap_or_default();
         let message = |stored: StoredEvent| {
-            let StoredEvent { data, content_type, metadata, key, not_before } = stored;
+            let StoredEvent { data, content_type, metadata, key, not_before, .. } = stored;
             let (data, not_before) = (STANDARD.decode(data).ok()?.into(), not_before.map(Wall));
             let rest = NewMessage::default();
             Some(NewMessage { data, content_type, metadata, key, not_before, ..rest })
         };
-        Some(Self { key, events: stored.into_iter().map(message).collect::<Option<_>>()? })
+        Some(Self { key, links, events: stored.into_iter().map(message).collect::<Option<_>>()? })
     }
 
     /// Whether an envelope in the record names a topic other than `topic`.
@@ -104,12 +123,14 @@ impl Record {
     }
 
     fn value(&self) -> Vec<u8> {
+        let mut links = Some(self.links.clone()).filter(|links| *links != Links::default());
         let stored = self.events.iter().map(|event| StoredEvent {
             data: STANDARD.encode(&event.data),
             content_type: event.content_type.clone(),
             metadata: event.metadata.clone(),
             key: event.key.clone(),
             not_before: event.not_before.map(|time| time.0),
+            links: links.take(),
         });
         serde_json::to_vec(&stored.collect::<Vec<_>>()).unwrap_or_default()
     }

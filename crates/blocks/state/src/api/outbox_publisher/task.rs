@@ -1,20 +1,22 @@
 //! The task of a publisher: publishes records in order, and deletes them.
 //!
 //! While the broker is unavailable, the batch is retried and everything waits. A record that the broker refuses stays in
-//! the store for the next scan, and so do later records with one of its ordering keys. A publisher's own records also
-//! wait for those that others wrote before it started, so that a restart keeps the order of a key.
+//! the store for the next scan, and so do later records with one of its ordering keys. A record also waits for its predecessors
+//! (`line.rs`). Records of other shard keys and of earlier releases are not among those. For them, a publisher's own records wait
+//! for all that others wrote before it started, so that a restart keeps the order of a key.
 
 use super::{
     Backlog, Shared, TIMEOUT,
+    line::Line,
     record::{Origin, Record},
 };
 use crate::{Change, DENIED, Item, Listed};
 use futures_util::future::join_all;
-use outrigger_events::{AnyBroker, forward};
-use outrigger_kernel::{Deadline, Wall, within};
-use outrigger_resilience::Backoff;
+use outrigger_events::{AnyBroker, StoredIn};
+use outrigger_kernel::{Deadline, Mono, Wall, within};
+use outrigger_work::Pauses;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -31,7 +33,11 @@ const GRACE: Duration = Duration::from_secs(5);
 const SCAN_PAUSES: (Duration, Duration, Duration) =
     (Duration::from_secs(2), Duration::from_secs(30), Duration::from_secs(600));
 /// The first and the longest pause after a failure.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
+/// The pauses between looks at the predecessors of waiting records.
+const POLLS: Pauses = Pauses::new(Duration::from_millis(1), Duration::from_millis(100));
+/// How long a pointer outlasts its record. The etag of a deleted key may be used again, so that must not happen to a busy one.
+const POINTER_KEPT: Duration = Duration::from_secs(2);
 
 struct Task<'a> {
     shared: &'a Shared,
@@ -43,6 +49,12 @@ struct Task<'a> {
     inherited: BTreeSet<String>,
     /// Whether the last scan failed; that is logged once.
     is_scan_failing: bool,
+    /// False if the store does not permit a scan. A lost record is then never published, so no other may wait for it.
+    may_scan: bool,
+    line: Line,
+    polls: Pauses,
+    /// The published records that pointers may still name: until when, the key of the pointer, and that of the record.
+    published: VecDeque<(Mono, String, String)>,
 }
 
 /// The publisher is closing, and does not wait for a failure to end.
@@ -53,9 +65,18 @@ pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
     let _running = shared.closed.clone().drop_guard();
     let shared = &*shared;
     loop {
-        let (broker, topic, blocked, inherited) =
-            (broker.clone(), topic.clone(), BTreeSet::new(), BTreeSet::new());
-        let mut task = Task { shared, broker, topic, blocked, inherited, is_scan_failing: false };
+        let mut task = Task {
+            shared,
+            broker: broker.clone(),
+            topic: topic.clone(),
+            blocked: BTreeSet::new(),
+            inherited: BTreeSet::new(),
+            is_scan_failing: false,
+            may_scan: true,
+            line: Line::default(),
+            polls: POLLS,
+            published: VecDeque::new(),
+        };
         tokio::select! {
             biased;
             () = shared.stay_member() => *shared.backlog() = Backlog::new(&*shared.world),
@@ -78,34 +99,66 @@ impl Task<'_> {
             if wait.is_zero() && !is_behind && !closing.is_cancelled() {
                 drop(self.scan().await?);
             }
+            self.clean_pointers(world.mono()).await;
             let batch = self.dequeue();
-            if !batch.is_empty() {
-                self.deliver(batch).await?;
-                continue;
+            let had_batch = !batch.is_empty();
+            if had_batch || !self.line.is_empty() {
+                let has_advanced = self.deliver(batch).await?;
+                if has_advanced || had_batch {
+                    continue;
+                }
             }
+            let poll = (!self.line.is_empty()).then(|| self.polls.fail());
+            let cleaning = self.published.front().map(|(due, ..)| due.since(world.mono()));
             tokio::select! {
                 biased;
-                () = closing.cancelled() => return Ok(()),
+                () = closing.cancelled() => break,
                 () = changed.notified() => {}
-                () = world.sleep(wait) => {}
+                () = world.sleep(poll.into_iter().chain(cleaning).fold(wait, Duration::min)) => {}
+            }
+        }
+        self.clean_pointers(world.mono().plus(POINTER_KEPT)).await;
+        Ok(())
+    }
+
+    /// Removes the published records from their pointers, as far as that is due by `time`.
+    async fn clean_pointers(&mut self, time: Mono) {
+        let due = self.published.partition_point(|(due, ..)| *due <= time);
+        for part in Vec::from_iter(self.published.drain(..due)).chunks(PAGE) {
+            let mut gone = BTreeMap::<_, BTreeSet<_>>::new();
+            for (_, pointer, record) in part {
+                gone.entry(pointer.clone()).or_default().insert(record.clone());
+            }
+            for (pointer, records) in self.shared.unpoint(gone).await {
+                records.iter().for_each(|record| self.clean_later(&pointer, record));
             }
         }
     }
 
+    fn clean_later(&mut self, pointer: &str, record: &str) {
+        let due = self.shared.world.mono().plus(POINTER_KEPT);
+        self.published.push_back((due, pointer.to_owned(), record.to_owned()));
+    }
+
     /// Tries until the store is scanned: until then, any event might overtake one that an earlier publisher has left.
     async fn first_scan(&mut self) -> Result<(), GaveUp> {
-        let (Shared { store, prefix, world, closing, .. }, mut failures) = (self.shared, 0);
-        while store.can_list() {
-            let listed = within(&**world, self.deadline(), store.list(prefix, None, 1));
+        let Shared { world, closing, .. } = self.shared;
+        let mut pauses = PAUSES;
+        loop {
+            let listed = within(&**world, self.deadline(), self.shared.list(None, 1));
             let why = match closing.run_until_cancelled(listed).await {
-                None if failures == 0 => break,
+                None if pauses.failures() == 0 => break,
                 None => return Err(GaveUp),
                 Some(Ok(Ok(_))) => self.scan().await?.err(),
                 Some(Ok(Err(error))) => Some(error.to_string()),
                 Some(Err(elapsed)) => Some(elapsed.to_string()),
             };
-            let Some(why) = why.filter(|why| !why.contains(DENIED)) else { break };
-            self.pause(&mut failures, &why).await?;
+            let Some(why) = why else { break };
+            if why.contains(DENIED) {
+                self.may_scan = false;
+                break;
+            }
+            self.pause(&mut pauses, &why).await?;
         }
         Ok(())
     }
@@ -141,6 +194,7 @@ impl Task<'_> {
             };
             if after.is_empty() {
                 (self.blocked, self.inherited) = (BTreeSet::new(), inherited);
+                self.line.rewind();
             }
             let (is_all, mut batch) = (keys.len() < SORTED_MAX, Vec::new());
             for key in keys {
@@ -208,15 +262,16 @@ impl Task<'_> {
         after: &str,
         newest: Wall,
     ) -> Result<(Vec<String>, BTreeSet<String>), String> {
-        let Shared { store, prefix, world, .. } = self.shared;
+        let world = &self.shared.world;
         let (id, started) = {
             let backlog = self.shared.backlog();
             (backlog.id, backlog.started)
         };
         let (mut found, mut inherited, mut next) = (BTreeMap::new(), BTreeSet::new(), None);
+        let mut chained = BTreeSet::new();
         let (members, _) = self.shared.members().await?;
         loop {
-            let page = store.list(prefix, next.as_deref(), PAGE).await;
+            let page = self.shared.list(next.as_deref(), PAGE).await;
             let page = page.map_err(|error| error.to_string())?;
             for Listed { key, item } in page.entries.into_iter().filter(|one| *one.key > *after) {
                 let Some(Origin { time, publisher: owner, has_scope }) = self.shared.origin(&key)
@@ -239,8 +294,18 @@ impl Task<'_> {
                 if is_own && time <= newest || is_orphan && world.wall().since(time) >= GRACE {
                     found.insert(key, owner);
                 } else {
-                    if owner != id && time <= started && inherited.len() < SORTED_MAX {
-                        inherited.extend(record().iter().flat_map(Record::ordering_keys).cloned());
+                    if owner != id
+                        && time <= started
+                        && inherited.len() < SORTED_MAX
+                        && let Some(record) = record()
+                    {
+                        // With a clock that is behind, it only seems older. It and its predecessor would wait for each other.
+                        let keys = if record.links.after.iter().any(|it| self.is_own(it)) {
+                            &mut chained
+                        } else {
+                            &mut inherited
+                        };
+                        keys.extend(record.ordering_keys().cloned());
                     }
                     if is_orphan {
                         self.shared.scan_within(SCAN_PAUSES.0);
@@ -261,12 +326,29 @@ impl Task<'_> {
         if found.len() < count || !inherited.is_empty() {
             self.shared.scan_within(SCAN_PAUSES.0);
         }
-        Ok((found.into_keys().collect(), inherited))
+        Ok((found.into_keys().collect(), &inherited - &chained))
+    }
+
+    /// Adds `batch` to the line, and publishes the records whose turn it is. Returns whether there were any.
+    async fn deliver(&mut self, mut batch: Vec<Record>) -> Result<bool, GaveUp> {
+        if self.may_scan {
+            self.line.add(self.shared, batch);
+            batch = self.line.take_ready(self.shared).await;
+            if self.line.trim(self.shared) {
+                self.shared.scan_within(SCAN_PAUSES.0);
+            }
+        }
+        let has_any = !batch.is_empty();
+        if has_any {
+            self.polls.reset();
+        }
+        self.publish(batch).await?;
+        Ok(has_any)
     }
 
     /// Publishes the events of `batch` that need not wait, until the broker has accepted or refused each.
-    async fn deliver(&mut self, mut batch: Vec<Record>) -> Result<(), GaveUp> {
-        let mut failures = 0;
+    async fn publish(&mut self, mut batch: Vec<Record>) -> Result<(), GaveUp> {
+        let mut pauses = PAUSES;
         loop {
             self.until_member().await?;
             batch.retain(|record| {
@@ -277,8 +359,8 @@ impl Task<'_> {
                 !is_blocked
             });
             let events: Vec<_> = batch.iter().flat_map(|record| record.events.clone()).collect();
-            let send = |events| self.broker.publish_stored(&self.topic, events, self.deadline());
-            let mut results = forward(&events, send).await.into_iter();
+            let mut results =
+                self.broker.relay(&self.topic, &events, StoredIn::OtherSystem).await.into_iter();
             let (mut changes, mut failure) = (Vec::new(), None);
             batch.retain_mut(|record| {
                 let (count, mut error) = (record.events.len(), None);
@@ -287,7 +369,14 @@ impl Task<'_> {
                 });
                 changes
                     .extend((record.events.len() < count || count == 0).then(|| record.change()));
-                let Some(error) = error else { return false };
+                let Some(error) = error else {
+                    record
+                        .links
+                        .pointers
+                        .iter()
+                        .for_each(|pointer| self.clean_later(pointer, &record.key));
+                    return false;
+                };
                 if !error.is_refusal() {
                     failure = Some(error);
                     return true;
@@ -301,7 +390,7 @@ impl Task<'_> {
                 self.shared.backlog().failing.has_worked_since(self.shared.world.wall());
                 return Ok(());
             };
-            self.pause(&mut failures, &failure).await?;
+            self.pause(&mut pauses, &failure).await?;
         }
     }
 
@@ -320,16 +409,21 @@ impl Task<'_> {
         self.shared.scan_within(SCAN_PAUSES.1);
     }
 
+    fn is_own(&self, key: &str) -> bool {
+        self.shared.origin(key).is_some_and(|origin| origin.publisher == self.shared.id())
+    }
+
     fn is_blocked(&self, record: &Record) -> bool {
-        let is_own =
-            || self.shared.origin(&record.key).is_some_and(|it| it.publisher == self.shared.id());
-        let waits = |key| self.blocked.contains(key) || self.inherited.contains(key) && is_own();
+        let waits = |key| {
+            self.blocked.contains(key) || self.inherited.contains(key) && self.is_own(&record.key)
+        };
         record.ordering_keys().any(waits)
     }
 
     /// Tries until the changes of the records are stored, since an event that stays would be published again.
     async fn store(&self, changes: Vec<Change>) -> Result<(), GaveUp> {
-        let (Shared { store, encryption, world, .. }, mut failures) = (self.shared, 0);
+        let Shared { store, encryption, world, .. } = self.shared;
+        let mut pauses = PAUSES;
         let apply = |change: &Change| {
             let mut changes = vec![change.clone()];
             async move {
@@ -344,24 +438,22 @@ impl Task<'_> {
                 Ok(Err(why)) => why,
                 Err(elapsed) => elapsed.to_string(),
             };
-            self.pause(&mut failures, &why).await?;
+            self.pause(&mut pauses, &why).await?;
         }
     }
 
     /// Waits after one more failure, and logs the first.
     async fn pause(
         &self,
-        failures: &mut u32,
+        pauses: &mut Pauses,
         why: &(dyn std::fmt::Display + Sync),
     ) -> Result<(), GaveUp> {
         let (Shared { world, closing, .. }, topic) = (self.shared, &self.topic);
-        *failures = failures.saturating_add(1);
         self.shared.backlog().failing.fail(world.wall(), why.to_string());
-        if *failures == 1 {
+        if pauses.failures() == 0 {
             tracing::warn!(topic, %why, "events of transactions wait: they could not be published yet");
         }
-        let pause = Backoff::exponential(PAUSES.0, PAUSES.1).delay(*failures, world.random());
-        closing.run_until_cancelled(world.sleep(pause)).await.ok_or(GaveUp)
+        closing.run_until_cancelled(pauses.wait(&**world)).await.ok_or(GaveUp)
     }
 
     fn deadline(&self) -> Deadline {

@@ -27,6 +27,9 @@ struct Systems {
     is_listing_away: AtomicBool,
     /// The broker refuses an event with this text.
     refused: Mutex<&'static str>,
+    committed: Mutex<Vec<String>>,
+    /// Whether the store has no operation that lists keys.
+    is_pluggable: AtomicBool,
     published: Mutex<Vec<String>>,
     /// That of the publishers that start next.
     encryption: Mutex<Encryption>,
@@ -77,6 +80,10 @@ impl ExternalStore for Link {
         })
     }
 
+    fn can_list(&self) -> bool {
+        !self.systems.is_pluggable.load(Ordering::Relaxed)
+    }
+
     fn capabilities(&self) -> &'static [&'static str] {
         &["ETAG", "TRANSACTIONAL"]
     }
@@ -122,6 +129,8 @@ impl Systems {
             latency: Duration::from_secs(latency_seconds),
             is_listing_away: false.into(),
             refused: Mutex::new("nothing"),
+            committed: Mutex::default(),
+            is_pluggable: false.into(),
             published: Mutex::default(),
             encryption: Mutex::new(Encryption { is_external: true, ..Encryption::default() }),
         })
@@ -158,15 +167,34 @@ impl Systems {
     /// Commits a transaction with one event. Without `is_answered`, its outcome stays unknown to the publisher.
     async fn commit(&self, publisher: &OutboxPublisher, event: (&str, &str), is_answered: bool) {
         let (key, data) = (event.0.to_owned(), event.1.to_owned().into());
-        let (change, record) =
-            publisher.pack(vec![NewMessage { key, data, ..Default::default() }], "k");
-        let due = Deadline::after(&*self.world, Duration::from_secs(1));
-        let mut changes = vec![change];
-        publisher.0.encryption.encrypt(&mut changes).unwrap();
-        self.store.apply(changes, due).await.unwrap();
-        if is_answered {
-            record.committed();
-        }
+        self.commit_all(publisher, &[NewMessage { key, data, ..Default::default() }], is_answered)
+            .await;
+    }
+
+    async fn commit_all(
+        &self,
+        publisher: &OutboxPublisher,
+        events: &[NewMessage],
+        is_answered: bool,
+    ) {
+        let due = Deadline::after(&*self.world, Duration::from_secs(60));
+        let fault =
+            |status| outrigger_server::errors::malformed("").status(status, tonic::Code::Unknown);
+        let apply = |mut changes: Vec<Change>| async move {
+            // The first stands for the state.
+            changes.remove(0);
+            publisher.0.encryption.encrypt(&mut changes).unwrap();
+            tokio::task::yield_now().await;
+            self.store.apply(changes, due).await.map_err(|_| fault(http::StatusCode::CONFLICT))?;
+            self.committed
+                .lock()
+                .unwrap()
+                .extend(events.iter().map(|it| String::from_utf8_lossy(&it.data).into_owned()));
+            if is_answered { Ok(()) } else { Err(fault(http::StatusCode::GATEWAY_TIMEOUT)) }
+        };
+        let state = [Change::Set(crate::Set::new("k", "1"))];
+        let result = publisher.commit(&state, events, due, apply).await;
+        assert_eq!(result.is_ok(), is_answered);
     }
 
     /// What is published after `seconds` more.
@@ -217,7 +245,7 @@ async fn an_instance_that_comes_back_repeats_no_event_that_another_has_taken_ove
     let [(first, link), _second] = [(); 2].map(|()| systems.start(true));
     systems.after(61).await;
     link.is_dead.store(true, Ordering::Relaxed);
-    systems.after(4).await;
+    systems.after(2).await;
     systems.commit(&first, ("k", "0"), true).await;
     assert_eq!(systems.after(30).await, ["0"]);
     systems.commit(&first, ("k", "1"), true).await;
@@ -292,7 +320,11 @@ async fn records_without_a_scope_go_where_their_tag_and_envelope_point() {
     for (n, (tag, topic)) in [("app", "s2"), ("prod.app", "s"), ("app", "gone")].iter().enumerate()
     {
         let events = vec![NewMessage { data: event(topic).into(), ..Default::default() }];
-        let record = super::Record { key: format!("outbox||app||{n:032x}{{{tag}||k}}"), events };
+        let record = super::Record {
+            key: format!("outbox||app||{n:032x}{{{tag}||k}}"),
+            events,
+            links: Default::default(),
+        };
         let due = Deadline::after(&*systems.world, Duration::from_secs(1));
         let set = record.change();
         systems.store.apply(vec![set], due).await.unwrap();
@@ -337,10 +369,7 @@ async fn encrypted_events_wait_for_a_publisher_that_has_their_key() {
     let first = start(key("a"), None);
     *systems.refused.lock().unwrap() = "late";
     let event = |text: &'static str| NewMessage { data: text.into(), ..Default::default() };
-    let (change, record) = first.pack(vec![event("early"), event("late")], "k");
-    let due = Deadline::after(&*systems.world, Duration::from_secs(1));
-    systems.store.apply(vec![change], due).await.unwrap();
-    record.committed();
+    systems.commit_all(&first, &[event("early"), event("late")], true).await;
     assert_eq!(systems.after(5).await, ["early"]);
     first.close().await;
     let waiting = systems.store.list("", None, 10).await.unwrap().entries;
@@ -369,4 +398,34 @@ async fn a_restart_keeps_the_order_of_a_key_while_a_part_of_the_store_is_away() 
     assert!(second.trouble().unwrap().1.contains("a shard is away"));
     systems.is_listing_away.store(false, Ordering::Relaxed);
     assert_eq!(systems.after(15).await, ["0", "1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_publish_a_key_in_commit_order_and_leave_nothing_behind() {
+    for is_pluggable in [false, true] {
+        let systems = Systems::new(1);
+        systems.is_pluggable.store(is_pluggable, Ordering::Relaxed);
+        let instances = [(); 3].map(|()| systems.start(!is_pluggable));
+        systems.after(5).await;
+        let commits = instances.iter().enumerate().map(async |(instance, (publisher, _))| {
+            for number in 0..20 {
+                systems
+                    .commit(publisher, ("k", &format!("{instance}.{number}")), number != 7)
+                    .await;
+                systems.world.sleep(Duration::from_millis(10)).await;
+            }
+        });
+        futures_util::future::join_all(commits).await;
+        instances[0].1.is_dead.store(true, Ordering::Relaxed);
+        systems.commit(&instances[1].0, ("j", "other"), true).await;
+        assert!(systems.after(4).await.contains(&"other".to_owned()));
+        let mut published = systems.after(120).await;
+        published.retain(|text| text != "other");
+        assert_eq!(published, systems.committed.lock().unwrap()[..60]);
+        assert_eq!(
+            systems.store.list("", None, 10).await.unwrap().entries.len(),
+            1,
+            "only the members"
+        );
+    }
 }

@@ -27,7 +27,7 @@ async fn open(
 }
 
 async fn next(fixture: &Fixture, events: &mut Events) -> pb::TopicEventRequest {
-    fixture.soon(events.next()).await.unwrap()
+    prost::Message::decode(fixture.soon(events.next()).await.unwrap()).unwrap()
 }
 
 #[tokio::test]
@@ -93,7 +93,11 @@ async fn only_the_event_that_keeps_ending_its_stream_becomes_a_dead_letter() {
     let app = async {
         loop {
             let (mut events, judge) = open(&fixture, &subscriptions, wish()).await;
-            while let Some(event) = events.next().await.filter(|event| event.id != "poison") {
+            let decode =
+                |bytes| -> pb::TopicEventRequest { prost::Message::decode(bytes).unwrap() };
+            while let Some(event) =
+                events.next().await.map(decode).filter(|event| event.id != "poison")
+            {
                 judge.settle(&event.id, 0);
                 handled.insert(event.id);
             }
@@ -121,7 +125,7 @@ async fn an_event_that_the_route_has_not_attempted_is_not_settled_by_a_stream() 
         }
     }
     let (world, batch) = (fixture.target(None).world, vec![fixture.delivery(1, event("1", "x"))]);
-    assert_eq!(listeners.judge(&world, Some(Arc::new(Away)), batch).await, [Verdict::Release]);
+    assert_eq!(listeners.judge(&*world, Some(Arc::new(Away)), batch).await, [Verdict::Release]);
 }
 
 #[tokio::test]
@@ -141,7 +145,7 @@ async fn each_stream_of_a_topic_gets_all() {
     fixture.publish("orders", [event("2", "x")]).await;
     assert_eq!(next(&fixture, &mut second).await.id, "2");
     assert_eq!(next(&fixture, &mut first).await.id, "2");
-    // The verdict of a stream that ended is not needed.
+    // An event whose stream has ended without a verdict stays, and holds up no other.
     assert!(second_judge.settle("2", 0));
     drop((first, first_judge));
     fixture.publish("orders", [event("3", "x")]).await;
@@ -149,7 +153,7 @@ async fn each_stream_of_a_topic_gets_all() {
     assert!(second_judge.settle("3", 0));
     fixture.soon(subscriptions.stop(TIMEOUT)).await;
     let stats = fixture.embedded().stats().await.unwrap();
-    assert_eq!(stats[0].groups[0].lag, 0);
+    assert_eq!(stats[0].groups[0].lag, 1);
 }
 
 #[tokio::test]
@@ -181,27 +185,39 @@ async fn a_route_and_the_streams_of_its_topic_get_all() {
 }
 
 #[tokio::test]
-async fn a_stalled_stream_holds_up_no_other() {
-    for in_flight in [1, 4] {
-        let fixture = Fixture::with(|component| component.max_in_flight = in_flight);
-        let subscriptions = Subscriptions::new(fixture.target(None));
-        let (mut stalled, stalled_judge) = open(&fixture, &subscriptions, opening("orders")).await;
-        let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
-        let ids: Vec<String> = (0..50).map(|number| number.to_string()).collect();
-        for id in &ids {
-            fixture.publish("orders", [event(id, "x")]).await;
-            assert_eq!(next(&fixture, &mut events).await.id, *id);
-            assert!(judge.settle(id, 0));
-        }
-        // It has missed none.
-        let mut seen = Vec::new();
-        for _ in &ids {
-            let event = next(&fixture, &mut stalled).await;
-            assert!(stalled_judge.settle(&event.id, 0));
-            seen.push(event.id);
-        }
-        assert_eq!(seen, ids);
+async fn the_successor_of_a_slow_stream_gets_what_that_has_not_answered() {
+    let fixture = Fixture::with(|component| component.max_in_flight = 4);
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let slow = open(&fixture, &subscriptions, opening("orders")).await;
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    let ids = ["0", "1", "2", "3"];
+    for id in ids {
+        fixture.publish("orders", [event(id, "x")]).await;
+        assert_eq!(next(&fixture, &mut events).await.id, id);
+        assert!(judge.settle(id, 0));
     }
+    drop(slow);
+    let (mut successor, successor_judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    for _ in ids {
+        next(&fixture, &mut successor).await;
+    }
+    assert!(ids.iter().all(|id| successor_judge.settle(id, 0)));
+    fixture.publish("orders", [event("new", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "new");
+}
+
+#[tokio::test]
+async fn a_verdict_cannot_be_taken_for_that_of_another_event_with_the_same_id() {
+    let fixture = Fixture::with(|component| component.max_in_flight = 4);
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    fixture
+        .publish("orders", [event("a", "first"), event("a", "second"), event("b", "third")])
+        .await;
+    assert_eq!(next(&fixture, &mut events).await.r#type, "first");
+    assert_eq!(next(&fixture, &mut events).await.r#type, "third");
+    assert!(judge.settle("a", 0));
+    assert_eq!(next(&fixture, &mut events).await.r#type, "second");
 }
 
 #[tokio::test]

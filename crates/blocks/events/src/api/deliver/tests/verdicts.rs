@@ -199,7 +199,7 @@ async fn waiting_for_an_app_ends_with_the_deadline_or_the_subscription() {
 
     app.context.leaving.cancel();
     let verdicts = app.deliver(vec![fixture.delivery(0, event("1", "order"))]).await;
-    assert_eq!(word(&verdicts[0]), "again");
+    assert_eq!(word(&verdicts[0]), "not tried");
 }
 
 #[tokio::test]

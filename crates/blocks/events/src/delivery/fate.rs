@@ -1,13 +1,16 @@
 //! Decides what becomes of a message after a delivery: whether it is retried, when, and when it is given up.
 //!
-//! The embedded broker and those of other systems both ask here, and differ only in how they record the result. Pure: no clock,
-//! no I/O.
+//! This holds for every broker and every receiver. A *projection*, which is a subscriber of a topic that holds streams, gives
+//! nothing up: its view would lack the event for ever.
 
 use crate::{Redelivery, SubscribeOptions, Verdict, dead_letter::Cause};
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// After this many crashes of its consumer, a message becomes a dead letter.
 pub(crate) const CRASHES_MAX: u32 = 3;
+
+/// The least pause before a projection gets an event again that another subscriber would have given up.
+const HALTED_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// What becomes of a message.
 #[derive(Debug, PartialEq, Eq)]
@@ -15,17 +18,20 @@ pub(crate) enum Fate {
     Handled,
     /// It is delivered again at once, and the attempt does not count.
     Released,
-    /// The attempt counts, and the next follows after `pause`.
-    Retried {
-        pause: Duration,
-        reason: String,
-        has_crashed: bool,
-    },
+    Retried(Retry),
     /// It goes to the dead-letter topic, if there is one.
     GivenUp {
         cause: Cause,
         reason: String,
     },
+}
+
+/// A failed attempt that counts, and after which another follows.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Retry {
+    pub(crate) pause: Duration,
+    pub(crate) reason: String,
+    pub(super) has_crashed: bool,
 }
 
 /// What is known of a message from before this delivery.
@@ -45,14 +51,20 @@ pub(crate) struct History<'a> {
 pub(crate) struct Fates<'a> {
     options: &'a SubscribeOptions,
     is_leaving: bool,
+    is_projection: bool,
     /// The keys of which an earlier message of the delivery was not acknowledged.
-    unfinished: HashSet<Arc<str>>,
+    unfinished: BTreeSet<Arc<str>>,
 }
 
 impl<'a> Fates<'a> {
     /// For a consumer with these options, which may be leaving its group.
     pub(crate) fn new(options: &'a SubscribeOptions, is_leaving: bool) -> Self {
-        Self { options, is_leaving, unfinished: HashSet::new() }
+        Self { options, is_leaving, is_projection: false, unfinished: BTreeSet::new() }
+    }
+
+    /// The same in a topic that holds streams.
+    pub(crate) fn of_streams(self) -> Self {
+        Self { is_projection: !self.options.may_skip(), ..self }
     }
 
     /// The fate of the next message. `random` is called for the jitter of a pause.
@@ -60,7 +72,7 @@ impl<'a> Fates<'a> {
         &mut self,
         history: History<'_>,
         verdict: Verdict,
-        random: impl FnOnce() -> u64,
+        random: impl Fn() -> u64,
     ) -> Fate {
         let is_behind = verdict != Verdict::Ack
             && history.key.is_some_and(|key| !self.unfinished.insert(Arc::clone(key)));
@@ -69,19 +81,39 @@ impl<'a> Fates<'a> {
         let has_crashed = matches!(verdict, Verdict::Crash { .. });
         match verdict {
             Verdict::Ack => Fate::Handled,
-            Verdict::Drop { reason } => Fate::GivenUp { cause: Cause::Dropped, reason },
             Verdict::Release => Fate::Released,
+            Verdict::Drop { .. } if is_excused && self.is_projection => Fate::Released,
+            Verdict::Drop { reason } => self.give_up(history, Cause::Dropped, reason, random),
             Verdict::Retry { .. } | Verdict::Crash { .. } if is_excused => Fate::Released,
             Verdict::Crash { reason } if self.is_poison(history) => {
-                Fate::GivenUp { cause: Cause::Crashed, reason }
+                self.give_up(history, Cause::Crashed, reason, random)
             }
             Verdict::Retry { reason } | Verdict::Crash { reason } => {
-                match self.pause(history, random) {
-                    Some(pause) => Fate::Retried { pause, reason, has_crashed },
-                    None => Fate::GivenUp { cause: Cause::Exhausted, reason },
+                match self.pause(history, &random) {
+                    Some(pause) => Fate::Retried(Retry { pause, reason, has_crashed }),
+                    None => self.give_up(history, Cause::Exhausted, reason, random),
                 }
             }
         }
+    }
+
+    /// The fate of a message for which further attempts seem useless.
+    pub(crate) fn give_up(
+        &self,
+        history: History<'_>,
+        cause: Cause,
+        reason: String,
+        random: impl Fn() -> u64,
+    ) -> Fate {
+        if !self.is_projection {
+            return Fate::GivenUp { cause, reason };
+        }
+        let pause = self.options.retry.backoff.delay(history.failed.saturating_add(1), random());
+        Fate::Retried(Retry {
+            pause: pause.max(HALTED_PAUSE_MIN),
+            reason,
+            has_crashed: cause == Cause::Crashed,
+        })
     }
 
     /// Whether one more crash is too many. Without a dead-letter topic the message would be lost, so it keeps its retries.
@@ -90,7 +122,7 @@ impl<'a> Fates<'a> {
     }
 
     /// The pause after one more failure; `None` if no retry is left.
-    fn pause(&self, history: History<'_>, random: impl FnOnce() -> u64) -> Option<Duration> {
+    fn pause(&self, history: History<'_>, random: impl Fn() -> u64) -> Option<Duration> {
         let retry = &self.options.retry;
         let failed = history.failed.saturating_add(1);
         if retry.max_retries.is_some_and(|max| failed > max) {
@@ -129,10 +161,26 @@ mod tests {
             let history = History { failed, crashes, ..History::default() };
             let cause = match Fates::new(&options, false).decide(history, verdict, || 0) {
                 Fate::GivenUp { cause, .. } => Some(cause),
-                Fate::Retried { .. } => None,
+                Fate::Retried(_) => None,
                 other => panic!("{other:?}"),
             };
             assert_eq!(cause, expected, "{dead_letters} {failed} {crashes}");
+        }
+    }
+
+    #[test]
+    fn a_projection_gives_nothing_up() {
+        let mut options = SubscribeOptions::new("t", "g");
+        options.retry.max_retries = Some(0);
+        options.dead_letter_topic = Some("dead".to_owned());
+        let history = History { failed: 9, crashes: 9, ..History::default() };
+        for verdict in [Verdict::drop(""), Verdict::retry(""), crash()] {
+            let fate = |options| {
+                Fates::new(options, false).of_streams().decide(history, verdict.clone(), || 0)
+            };
+            let skipping = options.clone().skipping();
+            assert!(matches!(fate(&options), Fate::Retried(_)));
+            assert!(matches!(fate(&skipping), Fate::GivenUp { .. }));
         }
     }
 

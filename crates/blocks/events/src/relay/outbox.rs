@@ -8,19 +8,19 @@
 //! here while that broker is unavailable. All messages have the same key here, so they arrive in order, however many
 //! runtimes take part and however often a publish is retried. One runtime dispatches to the group; when it ends, the
 //! others subscribe again, and one of them takes over. A message that the other broker refuses
-//! [is set aside](AnyBroker::forward), with the later ones of its key.
+//! [is set aside](Forwarder::publish), with the later ones of its key.
 //!
 //! Each app has a topic of ours, its *queue*, for each topic that it has published to. The name of the queue is stored.
 //! For the first app it is that of the other topic, where releases without stored names have left their messages.
 
 use crate::{
     AnyBroker, Batch, Broker, Consumer, Delivery, IllegalName, NewMessage, PublishError,
-    StoreError, SubscribeError, SubscribeOptions, Verdict,
+    StoreError, StoredIn, SubscribeError, SubscribeOptions, Verdict,
     publish::check_name,
     tables::{RELAY_QUEUES, RelayQueue},
 };
 use futures_util::future::join_all;
-use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, within};
 use outrigger_keyspace::{Direction, Space, TransactError, Tx, Write};
 use outrigger_resilience::Backoff;
 use outrigger_work::{RETRY_DELAY, until_done};
@@ -52,8 +52,6 @@ const QUEUE_WITHIN: Duration = Duration::from_secs(10);
 const QUEUES_MAX: usize = 10_000;
 /// Messages that are published at once.
 const BATCH: u32 = 100;
-/// The timeout of a publish to the other broker.
-const PUBLISHED_WITHIN: Duration = Duration::from_secs(30);
 /// The first and the longest pause after a publish that failed.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
@@ -132,7 +130,7 @@ impl Relay {
             let world = here.shared.space.world();
             let queues = until_done(&**world, WHAT, || queues(&here, (&app, &own))).await;
             known.send_replace(queues.get(&own).cloned());
-            let forwarder = |topic: &str| Forwarder::new(to.clone(), topic, world, None);
+            let forwarder = |topic: &str| Forwarder::new(to.clone(), topic, None);
             join_all(queues.iter().map(|(topic, queue)| relay(&here, queue, forwarder(topic))))
                 .await;
         };
@@ -145,7 +143,7 @@ impl Relay {
     pub fn adopt(&mut self, broker: Arc<Broker>, to: AnyBroker) {
         let (world, topic) = (self.broker.shared.space.world(), self.topic.clone());
         let ended = CancellationToken::new();
-        let forwarder = Forwarder::new(to, &topic, world, Some(ended.clone()));
+        let forwarder = Forwarder::new(to, &topic, Some(ended.clone()));
         let relaying = async move {
             ended.run_until_cancelled(relay(&broker, &topic, forwarder)).await;
         };
@@ -194,7 +192,6 @@ impl fmt::Debug for Relay {
 struct Forwarder {
     to: AnyBroker,
     topic: String,
-    world: Arc<dyn World>,
     /// Whether the last publish failed; an outage is logged once.
     is_failing: AtomicBool,
     /// Ends the subscription, if that is to the broker of another namespace.
@@ -202,14 +199,38 @@ struct Forwarder {
 }
 
 impl Forwarder {
-    fn new(
-        to: AnyBroker,
-        topic: &str,
-        world: &Arc<dyn World>,
-        guest: Option<CancellationToken>,
-    ) -> Self {
-        let (topic, world) = (topic.to_owned(), Arc::clone(world));
-        Self { to, topic, world, is_failing: AtomicBool::new(false), guest }
+    fn new(to: AnyBroker, topic: &str, guest: Option<CancellationToken>) -> Self {
+        Self { to, topic: topic.to_owned(), is_failing: AtomicBool::new(false), guest }
+    }
+
+    /// Relays `messages`. One that the broker refuses is moved to the queue of its key in `outgoing.rs`, as are the later ones of
+    /// that key. Here they would hold back all keys.
+    async fn publish(&self, messages: &[NewMessage]) -> super::Results {
+        let Some(outgoing) = self.to.outgoing() else {
+            return self.to.relay(&self.topic, messages, StoredIn::Runtime).await;
+        };
+        let keys = messages.iter().map(|one| &*one.key).filter(|key| !key.is_empty()).collect();
+        let queued = match outgoing.queued_keys(&self.topic, keys).await {
+            Ok(queued) => queued,
+            Err(fault) => return vec![Err(fault.into()); messages.len()],
+        };
+        let is_free = |one: &&NewMessage| !queued.contains(&*one.key);
+        let free: Vec<_> = messages.iter().filter(is_free).cloned().collect();
+        let mut sent = self.to.relay(&self.topic, &free, StoredIn::Runtime).await.into_iter();
+        let mut aside = Vec::new();
+        // `None` for a message that is set aside.
+        let result_of = |one: &NewMessage| {
+            let result = is_free(&one).then(|| sent.next()).flatten();
+            let result = result.filter(|it| !it.as_ref().is_err_and(PublishError::is_refusal));
+            aside.extend(result.is_none().then(|| one.clone()));
+            result
+        };
+        let results: Vec<_> = messages.iter().map(result_of).collect();
+        let mut kept = Ok(());
+        if !aside.is_empty() {
+            kept = outgoing.enqueue(&self.topic, aside).await.map_err(PublishError::from);
+        }
+        results.into_iter().map(|result| result.unwrap_or_else(|| kept.clone())).collect()
     }
 }
 
@@ -230,8 +251,7 @@ impl Consumer for Forwarder {
                 ..NewMessage::default()
             };
             let messages: Vec<_> = batch.into_iter().map(message).collect();
-            let results =
-                self.to.forward(&self.topic, messages, (&*self.world, PUBLISHED_WITHIN)).await;
+            let results = self.publish(&messages).await;
             let error = results.iter().find_map(|result| result.as_ref().err());
             let was_failing = self.is_failing.swap(error.is_some(), Ordering::Relaxed);
             if let Some(error) = error.filter(|_| !was_failing) {

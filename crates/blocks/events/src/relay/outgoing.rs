@@ -11,9 +11,10 @@
 //! only if the owner dies, or gets no answer, before it has deleted it. An owner that keeps failing gives way, since
 //! another process may have other settings or a better connection.
 
-use super::ExternalBroker;
+use super::Refusals;
 use crate::{
-    NewMessage, PublishError, forward,
+    ExternalBroker, NewMessage, PublishError,
+    external::Copies,
     later::{BATCH, Delayed},
     publish::store_delayed,
     tables::{Message, OUTGOING, outgoing_of_key},
@@ -25,8 +26,7 @@ use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Record, Space, Stamp, StoreFault, TransactError, Tx,
     Write,
 };
-use outrigger_resilience::Backoff;
-use outrigger_work::{Row, Scan, Slot, Slots, until_done};
+use outrigger_work::{Pauses, Row, Scan, Slot, Slots, until_done};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -35,27 +35,26 @@ use tokio_util::sync::CancellationToken;
 const STORE: &str = "events:outgoing";
 /// Most batches in flight, each of another topic.
 const BATCHES_MAX: u32 = 64;
-/// The timeout of a publish.
-const PUBLISHED_WITHIN: Duration = Duration::from_secs(20);
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
 /// How long an owner may take to finish its batches before it hands over.
-const DRAIN: Duration = Duration::from_secs(30);
+const DRAIN: Duration = Duration::from_secs(40);
 /// How long before a message is due the processes join the group, which takes up to a second to choose an owner.
 const LEAD: Duration = Duration::from_secs(2);
 /// How long a process stays in the group after the queues have become empty.
 const LINGER: Duration = Duration::from_secs(5);
 /// How long an owner may fail before another process gets the queues: at first, and at most if that does not help.
-const PATIENCE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+const PATIENCE: Pauses = Pauses::new(Duration::from_secs(5), Duration::from_secs(60));
 /// The first and the longest pause before a topic is tried again.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(2));
 const WHAT: &str = "delayed messages";
 
 type Queued = Row<(String, String, u64, Stamp), Message>;
 
 /// The delayed messages of one external broker.
-pub(super) struct Outgoing {
-    pub(super) delayed: Delayed,
+pub(crate) struct Outgoing {
+    pub(crate) delayed: Delayed,
     broker: Arc<dyn ExternalBroker>,
+    pub(super) refusals: Refusals,
     /// A permit for each batch in flight.
     batches: Semaphore,
     /// The topics that have a message whose last publish has failed.
@@ -63,18 +62,24 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    pub(super) fn new(space: Space, name: &str, broker: Arc<dyn ExternalBroker>) -> Self {
+    pub(crate) fn new(
+        space: Space,
+        name: &str,
+        broker: Arc<dyn ExternalBroker>,
+        dead_letters: Copies,
+    ) -> Self {
         let batches = Semaphore::new(BATCHES_MAX as usize);
         Self {
             delayed: Delayed::new(space, name),
             broker,
+            refusals: Refusals::new(dead_letters),
             batches,
             failing: watch::Sender::default(),
         }
     }
 
     /// Keeps `messages`, each with its topic, until they are due.
-    pub(super) async fn keep(&self, messages: Vec<(&str, NewMessage)>) -> Result<(), CommitError> {
+    pub(crate) async fn keep(&self, messages: Vec<(&str, NewMessage)>) -> Result<(), CommitError> {
         let Delayed { space, name, .. } = &self.delayed;
         let now = logical::stamp(self.world(), self.world().wall());
         let keep = |(topic, message): (&str, NewMessage)| {
@@ -86,7 +91,7 @@ impl Outgoing {
     }
 
     /// Those of `keys` that have messages queued for `topic`.
-    pub(super) async fn queued_keys<'a>(
+    pub(crate) async fn queued_keys<'a>(
         &self,
         topic: &str,
         keys: BTreeSet<&'a str>,
@@ -109,7 +114,7 @@ impl Outgoing {
     }
 
     /// Appends `messages` to the queues of their keys.
-    pub(super) async fn enqueue(
+    pub(crate) async fn enqueue(
         &self,
         topic: &str,
         messages: Vec<NewMessage>,
@@ -130,7 +135,7 @@ impl Outgoing {
 
     /// Publishes due messages until `closing`, and then finishes the batches in flight. `unscoped` is the broker's name
     /// without its namespace, if it has one.
-    pub(super) async fn run(self: Arc<Self>, unscoped: Option<String>, closing: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, unscoped: Option<String>, closing: CancellationToken) {
         let enqueue = |(topic, message): (String, Message)| self.append(&topic, &message);
         let is_overdue = async {
             closing.cancelled().await;
@@ -149,7 +154,7 @@ impl Outgoing {
     async fn take_part(self: &Arc<Self>, closing: &CancellationToken) {
         let Delayed { space, name, .. } = &self.delayed;
         let until_busy = |is_busy| self.delayed.until_due_within(LEAD, is_busy);
-        let mut patience = PATIENCE.0;
+        let mut patiences = PATIENCE;
         while closing.run_until_cancelled(until_busy(true)).await.is_some() {
             let is_idle = async {
                 loop {
@@ -161,6 +166,7 @@ impl Outgoing {
                 }
             };
             let slots = Slots::new(space, STORE, name, 1).with_drain(DRAIN);
+            let patience = patiences.fail();
             let mut no_batches = None;
             let stop = async {
                 tokio::select! {
@@ -173,9 +179,8 @@ impl Outgoing {
             };
             slots.run(stop, |slot| Arc::clone(self).own(slot)).await;
             if self.failing.send_replace(BTreeSet::new()).is_empty() {
-                patience = PATIENCE.0;
+                patiences.reset();
             } else {
-                patience = (patience * 2).min(PATIENCE.1);
                 closing.run_until_cancelled(self.world().sleep(LEAD)).await;
             }
         }
@@ -227,10 +232,10 @@ impl Outgoing {
 
     /// Goes through the queues of `topic` until nothing fails, and returns the topic.
     async fn publish_topic(&self, topic: String, slot: &Slot) -> String {
-        let backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
+        let mut pauses = PAUSES;
         // A refusal is logged even if it follows an outage.
         let mut was_refusal = None;
-        for failures in 1..=u32::MAX {
+        loop {
             let Err(error) = self.pass(&topic, slot).await else {
                 self.failing
                     .send_if_modified(|all| !slot.draining.is_cancelled() && all.remove(&topic));
@@ -241,7 +246,7 @@ impl Outgoing {
                 let broker = &self.delayed.name;
                 tracing::warn!(broker, topic, %error, "stored events could not be published; retrying");
             }
-            let pause = self.world().sleep(backoff.delay(failures, self.world().random()));
+            let pause = pauses.wait(self.world());
             if slot.draining.run_until_cancelled(pause).await.is_none() {
                 break;
             }
@@ -252,12 +257,7 @@ impl Outgoing {
     /// Publishes the queued messages of `topic`, and passes over those that are refused.
     async fn pass(&self, topic: &str, slot: &Slot) -> Result<(), PublishError> {
         let (mut left, mut outcome) = (self.queues_of(topic), Ok(()));
-        let send = async |messages| {
-            let due = Deadline::after(self.world(), PUBLISHED_WITHIN);
-            let answer =
-                within(self.world(), due, self.broker.publish_stored(topic, messages, due)).await;
-            answer.unwrap_or_else(|elapsed| Err(PublishError::Unknown(elapsed.to_string())))
-        };
+        let send = |batch, due| self.broker.publish_stored(topic, batch, due);
         loop {
             let _in_flight = self.batches.acquire().await;
             let mut batch = self.read(left.clone()).await?;
@@ -269,7 +269,9 @@ impl Outgoing {
             batch.sort_by_key(|row| row.key.3);
             let (rows, messages): (Vec<_>, Vec<_>) =
                 batch.into_iter().map(|row| (row.stored_key, NewMessage::from(row.value))).unzip();
-            let (results, mut published) = (forward(&messages, send).await, Vec::new());
+            let results =
+                super::publish(self.world(), topic, &messages, send, Some(&self.refusals)).await;
+            let mut published = Vec::new();
             for ((row, message), result) in rows.into_iter().zip(messages).zip(results) {
                 if result.is_ok() {
                     published.push(row);

@@ -1,0 +1,200 @@
+//! Runs deliveries: each calls its consumer within a time limit, and ends with exactly one [`Outcome`].
+
+use super::{Command, CommandSender, Started};
+use crate::consumers::{Consumer, Delivery, Verdict};
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{AbortHandle, abortable},
+    stream::FuturesUnordered,
+};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, World, within};
+use std::{
+    any::Any, collections::BTreeMap, future::poll_fn, panic::AssertUnwindSafe, sync::Arc,
+    task::Poll, time::Duration,
+};
+use tokio::task::coop;
+
+/// The deadline of a delivery without a timeout.
+const NEVER: Deadline = Deadline(Mono(u64::MAX));
+
+/// How a delivery ended.
+pub(crate) enum Outcome {
+    /// The consumer returned verdicts.
+    Verdicts(Vec<Verdict>),
+    /// The consumer panicked or timed out; all messages are retried.
+    Failed(String),
+    /// The dispatcher cancelled the delivery, so it does not count as an attempt.
+    Cancelled,
+}
+
+impl Outcome {
+    /// A verdict for each of `count` messages.
+    pub(crate) fn verdicts(self, count: usize) -> Vec<Verdict> {
+        match self {
+            Self::Verdicts(mut verdicts) => {
+                verdicts.resize_with(count, || Verdict::retry("the consumer gave no verdict"));
+                verdicts
+            }
+            Self::Failed(reason) => vec![Verdict::retry(reason); count],
+            Self::Cancelled => vec![Verdict::Release; count],
+        }
+    }
+}
+
+/// The running deliveries of one source. Dropping it cancels them.
+///
+/// A delivery is a task of its own, so that it can use another core. But deliveries that go down one connection must start in
+/// order, and would only take turns. Those run within the task of the source, at a fraction of the cost.
+pub(crate) struct Runner {
+    world: Arc<dyn World>,
+    /// For tasks to report their end.
+    commands: CommandSender,
+    /// By the number of the delivery.
+    handles: BTreeMap<u64, Handle>,
+    /// These are first polled in the order in which they were added.
+    ordered: FuturesUnordered<BoxFuture<'static, (u64, Outcome)>>,
+}
+
+enum Handle {
+    Task(TaskHandle),
+    Ordered(AbortHandle),
+    Cancelled,
+}
+
+impl Runner {
+    pub(crate) fn new(world: Arc<dyn World>, commands: CommandSender) -> Self {
+        Self { world, commands, handles: BTreeMap::new(), ordered: FuturesUnordered::new() }
+    }
+
+    /// Runs a delivery. Its end comes as [`Command::Ended`], or from [`Runner::ordered_outcomes`].
+    pub(crate) fn run(
+        &mut self,
+        Started { number, subscriber, consumer, batch, deadline }: Started,
+    ) {
+        let is_ordered = consumer.start_order().is_some();
+        let world = Arc::clone(&self.world);
+        let timeout = subscriber.delivery_timeout;
+        let outcome =
+            async move { outcome_of(&*world, &*consumer, timeout, deadline, batch).await };
+        if is_ordered {
+            let (outcome, handle) = abortable(outcome);
+            self.ordered.push(Box::pin(
+                outcome.map(move |ended| (number, ended.unwrap_or(Outcome::Cancelled))),
+            ));
+            self.handles.insert(number, Handle::Ordered(handle));
+        } else {
+            self.spawn(number, outcome);
+        }
+    }
+
+    /// Has a task wait for the `outcome` of the delivery `number`.
+    pub(crate) fn spawn(
+        &mut self,
+        number: u64,
+        outcome: impl Future<Output = Outcome> + Send + 'static,
+    ) {
+        let task = spawn_delivery(&*self.world, self.commands.clone(), number, outcome);
+        self.handles.insert(number, Handle::Task(task));
+    }
+
+    /// Runs the ordered deliveries until some have ended, and returns those with their numbers.
+    pub(crate) async fn ordered_outcomes(&mut self) -> Vec<(u64, Outcome)> {
+        let ended = poll_fn(|context| {
+            let mut ended = Vec::new();
+            while let Poll::Ready(Some(one)) = self.ordered.poll_next_unpin(context) {
+                ended.push(one);
+            }
+            if ended.is_empty() { Poll::Pending } else { Poll::Ready(ended) }
+        });
+        // The task yields to others here. A delivery that had to yield would lose its place in the order.
+        coop::consume_budget().await;
+        coop::unconstrained(ended).await
+    }
+
+    /// Cancels deliveries. Each still reports its end.
+    pub(crate) fn cancel(&mut self, numbers: Vec<u64>) {
+        for number in numbers {
+            match self.handles.insert(number, Handle::Cancelled) {
+                Some(Handle::Task(task)) => task.abort(),
+                Some(Handle::Ordered(handle)) => handle.abort(),
+                Some(Handle::Cancelled) | None => {}
+            }
+        }
+    }
+
+    /// Whether a cancelled delivery has yet to report its end.
+    pub(crate) fn is_cancelling(&self) -> bool {
+        self.handles.values().any(|handle| matches!(handle, Handle::Cancelled))
+    }
+
+    /// Forgets a delivery that has reported its end.
+    pub(crate) fn forget(&mut self, number: u64) {
+        self.handles.remove(&number);
+    }
+}
+
+impl Drop for Runner {
+    fn drop(&mut self) {
+        self.cancel(self.handles.keys().copied().collect());
+    }
+}
+
+/// Spawns the task of delivery number `delivery`. It sends exactly one [`Command::Ended`], even if it is aborted before
+/// it runs.
+fn spawn_delivery(
+    world: &dyn World,
+    commands: CommandSender,
+    delivery: u64,
+    outcome: impl Future<Output = Outcome> + Send + 'static,
+) -> TaskHandle {
+    let mut end = EndGuard { commands, delivery, outcome: Outcome::Cancelled };
+    world.spawn("events delivery", Box::pin(outcome.map(move |outcome| end.set(outcome))))
+}
+
+/// Runs one delivery.
+pub(crate) async fn outcome_of(
+    world: &dyn World,
+    consumer: &dyn Consumer,
+    timeout: Duration,
+    deadline: Deadline,
+    batch: Vec<Delivery>,
+) -> Outcome {
+    // Inside the block, so that a consumer that panics before it returns a future is caught as well.
+    let work = AssertUnwindSafe(async { consumer.deliver(batch).await }).catch_unwind();
+    // Most deliveries have no timeout, and need not pay for a timer.
+    let ended =
+        if deadline == NEVER { Ok(work.await) } else { within(world, deadline, work).await };
+    match ended {
+        Ok(Ok(verdicts)) => Outcome::Verdicts(verdicts),
+        Ok(Err(panic)) => {
+            Outcome::Failed(format!("the consumer panicked: {}", panic_message(&*panic)))
+        }
+        Err(_) => Outcome::Failed(format!("no verdict within {timeout:?}")),
+    }
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref().copied()).unwrap_or("(no panic message)")
+}
+
+/// Reports the end of a delivery when dropped, so that every exit of the task does.
+struct EndGuard {
+    commands: CommandSender,
+    delivery: u64,
+    outcome: Outcome,
+}
+
+impl EndGuard {
+    fn set(&mut self, outcome: Outcome) {
+        self.outcome = outcome;
+    }
+}
+
+impl Drop for EndGuard {
+    fn drop(&mut self) {
+        let outcome = std::mem::replace(&mut self.outcome, Outcome::Cancelled);
+        // If the dispatcher has ended, its messages are redelivered anyway.
+        drop(self.commands.send(Command::Ended { delivery: self.delivery, outcome }));
+    }
+}

@@ -1,0 +1,175 @@
+//! The spilled messages of lanes; see `ledger/spill.rs`. While a message is on its way out of memory or back, it blocks its lane.
+
+use super::{HeldMessage, Key, Lane, Lanes, READ_AGAIN, Turn};
+use crate::ledger::Pending;
+use bytes::Bytes;
+use outrigger_keyspace::Stamp;
+use std::collections::VecDeque;
+
+/// Most messages that are spilled at once.
+const SPILL_MESSAGES_MAX: usize = 1_000;
+/// Most bytes of them; the last message may exceed this.
+const SPILL_BYTES_MAX: usize = 1 << 20;
+
+/// All that is in memory of a spilled message. The stamp is taken apart so that this has 16 bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Spilled {
+    revision: u64,
+    index: u16,
+    bytes: u32,
+}
+
+impl Spilled {
+    fn stamp(&self) -> Stamp {
+        Stamp { revision: self.revision, index: self.index }
+    }
+}
+
+impl Lanes {
+    /// How many messages are spilled.
+    pub(crate) fn spilled(&self) -> usize {
+        self.load.spilled
+    }
+
+    pub(crate) fn is_spilled(&self, key: &Key, stamp: Stamp) -> bool {
+        let has = |lane: &Lane| lane.spilled.binary_search_by_key(&stamp, Spilled::stamp).is_ok();
+        self.spilled() > 0 && self.lanes.get(key).is_some_and(has)
+    }
+
+    /// Whether the first held message of `key` is a parked one.
+    pub(crate) fn is_next_parked(&self, key: &Key) -> bool {
+        let next = self.lanes.get(key).and_then(|lane| lane.held.front());
+        next.is_some_and(|held| held.message.ordinal.is_none())
+    }
+
+    pub(crate) fn add_spilled(&mut self, key: &Key, stamp: Stamp, bytes: usize) {
+        self.change(key, |lane| lane.add_spilled(stamp, bytes));
+    }
+
+    /// Takes held messages of stalled lanes that are only in the log, each with its size.
+    pub(crate) fn take_for_spill(&mut self) -> Vec<(Pending, usize)> {
+        let reading = std::mem::take(&mut self.reading);
+        let mut taken = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut is_wanted = |held: &HeldMessage| {
+            let Pending { stamp, ordinal, deferred, .. } = held.message;
+            let has_room = count < SPILL_MESSAGES_MAX && bytes < SPILL_BYTES_MAX;
+            let is_wanted = has_room
+                && ordinal.is_some()
+                && deferred.is_none()
+                && !reading.contains_key(&stamp);
+            if is_wanted {
+                count += 1;
+                bytes += held.bytes;
+            }
+            is_wanted
+        };
+        for key in self.stalled.clone() {
+            self.change(&key, |lane| {
+                for held in lane.remove_held(&mut is_wanted) {
+                    lane.blocked.insert(held.message.stamp);
+                    taken.push((held.message, held.bytes));
+                }
+            });
+        }
+        self.reading = reading;
+        taken
+    }
+
+    /// Undoes [`Lanes::take_for_spill`] for one message.
+    pub(crate) fn hold_again(&mut self, mut message: Pending, bytes: usize) -> Turn {
+        let Some(key) = message.key.clone() else { return Turn::Wait };
+        let stamp = message.stamp;
+        message.value = Bytes::new();
+        self.change(&key, |lane| {
+            let at = lane.held.partition_point(|held| held.message.stamp < stamp);
+            lane.held.insert(at, HeldMessage { message, in_memory: false, bytes });
+        });
+        self.unblock(&key, stamp)
+    }
+
+    /// Drops from memory the spilled messages that were loaded, but are now behind a failed one. Returns their stamps.
+    pub(crate) fn unload(&mut self) -> Vec<Stamp> {
+        let mut stamps = Vec::new();
+        for key in self.stalled.clone() {
+            self.change(&key, |lane| {
+                let Some(&blocked) = lane.blocked.first() else { return };
+                let is_wanted = |HeldMessage { message, .. }: &HeldMessage| {
+                    message.ordinal.is_none() && message.failed == 0 && message.stamp > blocked
+                };
+                for held in lane.remove_held(is_wanted) {
+                    lane.add_spilled(held.message.stamp, held.bytes);
+                    stamps.push(held.message.stamp);
+                }
+            });
+        }
+        stamps
+    }
+
+    /// Takes the first spilled messages of `key`, each with its size.
+    pub(crate) fn take_spilled(&mut self, key: &Key, only_one: bool) -> Vec<(Stamp, usize)> {
+        let (count_max, bytes_max) = READ_AGAIN;
+        let count_max = if only_one || self.load.bytes >= self.bytes_max { 1 } else { count_max };
+        self.change(key, |lane| {
+            let mut taken = Vec::new();
+            let mut bytes = 0;
+            while taken.len() < count_max
+                && bytes <= bytes_max
+                && let Some(next) = lane.spilled.pop_front()
+            {
+                bytes += next.bytes as usize;
+                lane.blocked.insert(next.stamp());
+                taken.push((next.stamp(), next.bytes as usize));
+            }
+            taken
+        })
+    }
+
+    /// The turns of the lanes whose next message is spilled.
+    pub(crate) fn resume_spilled(&mut self) -> Vec<Turn> {
+        let ready = self.lanes.iter().filter(|(_, lane)| lane.is_next_spilled());
+        let mut keys: Vec<Key> = ready.map(|(key, _)| key.clone()).collect();
+        // The order of a hash map would make a simulation unrepeatable.
+        keys.sort();
+        keys.into_iter().map(Turn::Spilled).collect()
+    }
+}
+
+impl Lane {
+    /// Whether it holds messages that may wait for long: behind a failed one, or behind those that a failure has left.
+    pub(super) fn is_stalled(&self) -> bool {
+        !self.held.is_empty() && (!self.blocked.is_empty() || !self.spilled.is_empty())
+    }
+
+    pub(super) fn first_spilled(&self) -> Option<Stamp> {
+        self.spilled.front().map(Spilled::stamp)
+    }
+
+    pub(super) fn is_next_spilled(&self) -> bool {
+        self.first_spilled().is_some_and(|spilled| {
+            self.blocked.first().is_none_or(|blocked| spilled < *blocked)
+                && self.held.front().is_none_or(|held| spilled < held.message.stamp)
+        })
+    }
+
+    fn add_spilled(&mut self, stamp: Stamp, bytes: usize) {
+        let at = self.spilled.partition_point(|other| other.stamp() < stamp);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.spilled.insert(at, Spilled { revision: stamp.revision, index: stamp.index, bytes });
+    }
+
+    fn remove_held(
+        &mut self,
+        is_wanted: impl FnMut(&HeldMessage) -> bool,
+    ) -> VecDeque<HeldMessage> {
+        let (removed, kept): (VecDeque<_>, _) =
+            std::mem::take(&mut self.held).into_iter().partition(is_wanted);
+        self.held = kept;
+        for held in removed.iter().filter(|held| held.in_memory) {
+            self.here.0 -= 1;
+            self.here.1 -= held.bytes;
+        }
+        removed
+    }
+}

@@ -1,0 +1,60 @@
+//! Removes parked messages from a group: one that an operator skips, a skipped backlog, or those of an erased stream.
+
+use crate::{
+    Broker, GroupError, StoreError, notice,
+    publish::check_name,
+    tables::{ATTEMPTS, Attempts, GroupKeys, parse_id, stamped},
+};
+use outrigger_keyspace::{KeyRange, Level, Space, Stamp, StoreFault, Write};
+use outrigger_work::{Limit, Scan};
+
+/// The parked messages that are looked at for one commit.
+const PAGE: Limit = Limit { rows: 2_000, bytes: 1 << 20 };
+
+impl Broker {
+    /// Has `group` go on without the failing message `id`. Returns whether it was waiting for a retry of that.
+    ///
+    /// # Errors
+    /// See [`GroupError`].
+    pub async fn skip(&self, topic: &str, group: &str, id: &str) -> Result<bool, GroupError> {
+        check_name("topic", topic)?;
+        check_name("group", group)?;
+        let stamp = parse_id(id).ok_or_else(|| GroupError::NoId(id.to_owned()))?;
+        let keys = GroupKeys::new(self.name(), topic, group);
+        let row = KeyRange::prefix(stamped(&keys.attempts, stamp));
+        let removed =
+            remove_parked(self.space(), &keys, row, |_, attempts| attempts.failed > 0).await;
+        Ok(removed.map_err(StoreError::from)?)
+    }
+}
+
+/// Deletes the parked messages in `range` of a group's attempts that `is_meant` selects. Returns whether there were any.
+///
+/// The last commit also ends the group's dispatcher, which may have them in memory. It has the first of them, so that the later ones
+/// of a key are gone before the one that holds them back.
+pub(crate) async fn remove_parked(
+    space: &Space,
+    keys: &GroupKeys,
+    mut range: KeyRange,
+    is_meant: impl Fn(Stamp, &Attempts) -> bool,
+) -> Result<bool, StoreFault> {
+    let mut writes = Vec::new();
+    loop {
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        let mut rows =
+            Scan::new(&*snapshot, &ATTEMPTS, range.clone()).backward().limit(PAGE).rows().await?;
+        let Some(first) = rows.last() else { break };
+        range.end = Some(first.stored_key.clone());
+        rows.retain(|row| is_meant(row.key.4, &row.value));
+        if !rows.is_empty() && !writes.is_empty() {
+            space.write_making_room(std::mem::take(&mut writes)).await?;
+        }
+        writes.extend(rows.iter().flat_map(|row| keys.unpark(row.key.4)));
+    }
+    if writes.is_empty() {
+        return Ok(false);
+    }
+    writes.extend([Write::Delete { key: keys.claim.clone() }, notice::wake_up(keys)]);
+    space.write_making_room(writes).await?;
+    Ok(true)
+}
