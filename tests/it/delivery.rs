@@ -293,3 +293,28 @@ fn bulk_subscribers_answer_per_entry() -> Result<()> {
     ensure!(largest <= Some(10), "a batch of {largest:?}");
     Ok(())
 }
+
+#[test]
+fn an_app_is_asked_again_for_its_subscriptions_and_bindings_after_its_restart() -> Result<()> {
+    let tick = outrigger_tests::components::component(
+        "tick",
+        "bindings.cron",
+        "v1",
+        &[("schedule", "@every 200ms")],
+    );
+    let old = App::start(|_| Reply::status(404))?;
+    let port = old.port;
+    let node =
+        Start::sidecar("shop").app_port(port).components().resource("tick.yaml", &tick).ready()?;
+    drop((old.wait_for("/dapr/subscribe", 1), old.wait_for("/tick", 1)));
+    drop(old);
+    ensure!(node.post("/v1.0/publish/pubsub/orders", &json!(1))?.status == 204);
+    // The time that the restart takes.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    let new = App::start_on(port, |incoming| match &*incoming.path {
+        "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["orders"])),
+        _ => Reply::status(200),
+    })?;
+    drop((new.wait_for("/on/orders", 1), new.wait_for("/tick", 2)));
+    Ok(())
+}

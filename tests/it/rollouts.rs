@@ -250,3 +250,19 @@ fn an_slo_of_an_unknown_app_guards_no_rollout() -> Result<()> {
     assert_eq!(start_with_slo_of("shop").status, 200);
     Ok(())
 }
+
+#[test]
+fn the_schedule_of_a_version_that_is_held_back_waits_for_its_promotion() -> Result<()> {
+    let (caller, _old) = begin(&["0%:manual", "--bake", "1h"])?;
+    let ticks = "{apiVersion: outrigger.dev/v1, kind: Workflow, metadata: {name: tick}, scopes: [shop], spec: {triggers: [{schedule: '@every 1s'}]}}";
+    let app = App::subscriber("pubsub", &[])?;
+    let start = Start::sidecar("shop").app_port(app.port).flag("--app-version", "v2");
+    let new = start.components().resource("tick.yaml", ticks).data(&caller.data).ready()?;
+    let first_tick =
+        || new.get("/v1.0-alpha1/workflows?name=tick").unwrap().json()["workflows"].get(0).cloned();
+    eventually("the first step", || (status(&caller)["phase"] == "stepping").then_some(()));
+    assert_eq!(outrigger_tests::wait::poll(std::time::Duration::from_secs(2), first_tick), None);
+    stdout_of(&caller, &["rollout", "promote", "shop"])?;
+    eventually("a tick", first_tick);
+    Ok(())
+}

@@ -423,3 +423,38 @@ fn a_compensation_waits_for_its_step_whatever_the_key_and_the_method() -> Result
     assert_eq!(paths, ["/slow", "/release"]);
     Ok(())
 }
+
+#[test]
+fn a_renamed_saga_leaves_the_history_of_its_topic_alone_unless_it_asks_for_it() -> Result<()> {
+    let log = outrigger_tests::components::component(
+        "log",
+        "pubsub.outrigger",
+        "v1",
+        &[("streams", "orders")],
+    );
+    let app = services()?;
+    let data = Folder::new("sagas")?;
+    for (name, history, instances) in
+        [("first", false, 1), ("renamed", false, 1), ("audit", true, 3)]
+    {
+        let spec = format!(
+            " {{triggers: [{{pubsub: log, topic: orders, history: {history}}}], steps: [{{name: a, call: {{app: shop, path: /do/{name}}}}}]}}"
+        );
+        let start = Start::sidecar("shop").app_port(app.port).data(data.path());
+        let node = start
+            .resource("log.yaml", &log)
+            .resource("saga.yaml", &document("Saga", name, &spec))
+            .ready()?;
+        accepted(
+            &node,
+            "/v1.0-alpha1/streams/log/orders/a",
+            &json!({"events": [{"type": "placed", "data": name}]}),
+        )?;
+        eventually(name, || {
+            app.bodies(&format!("/do/{name}")).contains(&json!(name)).then_some(())
+        });
+        let listed = node.get(&format!("/v1.0-alpha1/workflows?name={name}"))?.json();
+        assert_eq!(listed["workflows"].as_array().map(Vec::len), Some(instances), "{listed}");
+    }
+    Ok(())
+}

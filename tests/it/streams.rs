@@ -230,3 +230,40 @@ fn pages_of_large_events_end_early_and_leave_none_out() -> Result<()> {
     assert!(sizes.iter().sum::<usize>() == 12 && sizes.iter().all(|it| *it <= 8), "{sizes:?}");
     Ok(())
 }
+
+#[test]
+fn a_projection_without_its_route_waits_until_an_operator_skips_the_event() -> Result<()> {
+    let app = App::start(|incoming| match &*incoming.path {
+        "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["accounts"])),
+        _ if incoming.json()["id"] == "b" => Reply::verdict("SUCCESS"),
+        _ => Reply::status(404),
+    })?;
+    let node = bank("accounts").app_port(app.port).ready()?;
+    let stuck = append(&node, "s", None, &["a"])?.json();
+    let last = append(&node, "s", None, &["b"])?.json();
+    let reach = |seconds: u32| {
+        let position = last["position"].as_str().unwrap_or_default();
+        node.get(&format!("/v1.0-alpha1/projections/pubsub/accounts/bank?reached={position}&waitInSeconds={seconds}"))
+    };
+    assert!(app.wait_for("/on/accounts", 3).iter().all(|event| event["id"] == "a"));
+    assert_eq!(reach(0)?.code(), "ERR_PROJECTION_BEHIND");
+    stdout_of(
+        &node,
+        &[
+            "topic",
+            "skip",
+            "pubsub",
+            "accounts",
+            "bank",
+            stuck["position"].as_str().unwrap_or_default(),
+        ],
+    )?;
+    assert_eq!(reach(20)?.status, 204);
+
+    let without_the_setting = Start::sidecar("other").data(&node.data).ready()?;
+    assert_eq!(
+        without_the_setting.post("/v1.0/publish/pubsub/accounts", &json!(1))?.code(),
+        "ERR_TOPIC_KIND"
+    );
+    Ok(())
+}

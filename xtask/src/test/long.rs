@@ -169,7 +169,16 @@ fn failover() -> Result<Tally> {
     let (binary, programs) = release_and_tests()?;
     let program = programs.iter().find(|program| program.name == "connectors");
     let mut command = with_binary(program.context("no test program `connectors`")?, &binary)?;
-    command.args(["--ignored", "--test-threads=1", "operations::", "kafka::", "cassandra::"]);
+    command.args([
+        "--ignored",
+        "--test-threads=1",
+        "operations::",
+        "kafka::",
+        "kafka_start::",
+        "cassandra::",
+        "delivery::",
+        "outbox::",
+    ]);
     tally::run(&mut command)
 }
 
