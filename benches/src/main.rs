@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 43] = [
+const MEASURES: [(&str, Measure); 44] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("check", measure::check::run),
@@ -84,6 +84,7 @@ const MEASURES: [(&str, Measure); 43] = [
     ("neighbour", measure::neighbour::run),
     ("herd", measure::herd::run),
     ("events", measure::events::run),
+    ("failing-key", measure::failing_key::run),
     ("redrive", measure::redrive::run),
     ("many", measure::many::run),
     ("connectors", measure::connectors::run),

@@ -6,13 +6,17 @@ use futures_util::StreamExt;
 use outrigger_proto::runtime::v1::{
     PublishEventRequest, SubscribeTopicEventsRequestAlpha1,
     SubscribeTopicEventsRequestInitialAlpha1, SubscribeTopicEventsRequestProcessedAlpha1,
-    SubscribeTopicEventsResponseAlpha1, dapr_client::DaprClient,
+    SubscribeTopicEventsResponseAlpha1, TopicEventResponse, dapr_client::DaprClient,
     subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as RequestType,
     subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as ResponseType,
+    topic_event_response::TopicEventResponseStatus::Retry,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Streaming, transport::Channel};
+
+/// The data of an event that our consumer fails at.
+pub(crate) const POISON: &str = "false";
 
 /// A consumer that receives and acknowledges messages.
 pub(crate) enum Consumer {
@@ -73,8 +77,9 @@ impl Consumer {
                 };
                 inspect(&event.data);
                 // An absent status means success.
-                let processed =
-                    SubscribeTopicEventsRequestProcessedAlpha1 { id: event.id, status: None };
+                let status =
+                    (event.data == POISON).then_some(TopicEventResponse { status: Retry.into() });
+                let processed = SubscribeTopicEventsRequestProcessedAlpha1 { id: event.id, status };
                 outgoing.send(message(RequestType::EventProcessed(processed))).await?;
             }
             Self::JetStream(messages) => {

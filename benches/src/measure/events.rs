@@ -171,7 +171,7 @@ impl Servers {
         };
         let (always, seldom) = ("a sync for each", "a sync every two minutes");
         Ok(vec![
-            against("gRPC, 64 in flight", &few, always, &durable, 8.0),
+            against("gRPC, 64 in flight", &few, always, &durable, 12.0),
             against("gRPC, 64 in flight", &few, seldom, &usual, 0.8),
             against("gRPC, 256 in flight on one connection", &many, always, &durable, 20.0),
             against("HTTP, 64 connections", &http, always, &durable, 8.0),

@@ -14,6 +14,7 @@ pub(crate) mod data;
 pub(crate) mod delivery;
 pub(crate) mod drain;
 pub(crate) mod events;
+pub(crate) mod failing_key;
 pub(crate) mod gateway;
 pub(crate) mod herd;
 pub(crate) mod http;
