@@ -33,14 +33,23 @@ pub(crate) fn protection_in(root: &Node) -> Option<&'static str> {
     let fields = kinds.into_iter().flat_map(declared::fields_of);
     let mut present = fields.filter(|setting| {
         let is_common = matches!(setting.path, "spec" | "metadata.namespace");
-        !is_common && setting.path.split('.').try_fold(root, Node::get).is_some()
+        !is_common && has_path(root, &Vec::from_iter(setting.path.split('.')))
     });
     let type_name = spec.get("type").and_then(Node::text).unwrap_or_default();
     let entries: Vec<_> = declared::entries_of(type_name).collect();
     present.next().or_else(|| held_by(spec, &entries)).map(Setting::key)
 }
 
-/// The same for what a stray `---` has cut off from the end of a resource.
+/// Whether `node` has something at `path`, in which `*` stands for any key.
+fn has_path(node: &Node, path: &[&str]) -> bool {
+    match path {
+        [] => true,
+        ["*", rest @ ..] => node.entries().iter().any(|entry| has_path(&entry.node, rest)),
+        [key, rest @ ..] => node.get(key).is_some_and(|below| has_path(below, rest)),
+    }
+}
+
+/// Like [`protection_in`], for what a stray `---` has cut off from the end of a resource.
 pub(crate) fn protection_in_fragment(root: &Node) -> Option<&'static str> {
     if root.get("apiVersion").is_some() {
         return None;
