@@ -27,6 +27,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     publish(server.port, "stalled", &POISON.parse()?, 1, |_| "failing".to_owned())?;
     publish(server.port, "stalled", &data, backlog, |_| "failing".to_owned())?;
     publish(server.port, "stalled", &data, 1, |_| "last".to_owned())?;
+    let highest = || server.status("VmHWM").map(|kib| kib as f64 * 1_024.0 / 1e6);
+    let by_publishing = highest()?;
     let mut stalled = runtime.block_on(Consumer::ours(grpc, "stalled"))?;
     let passed_in = runtime.block_on(seconds_to_consume(&mut stalled, 1))?;
 
@@ -41,13 +43,14 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     }
     let ratio = median(rates.iter().map(|(stalled, usual)| stalled / usual).collect());
     let (stalled, usual) = rates.into_iter().unzip();
-    let megabytes = server.status("VmHWM")? as f64 * 1_024.0 / 1e6;
+    let megabytes = highest()?;
     let question = |what| format!("{backlog} events behind a failing key: {what}");
     Ok(vec![
         Figure::new(&question("other keys"), rate(median(stalled)))
             .beside(format!("without them: {}; ratio {ratio:.2}", rate(median(usual))))
             .goal("0.8x or more", ratio >= 0.8),
         Figure::new(&question("highest resident memory"), format!("{megabytes:.0} MB"))
+            .beside(format!("from publishing them alone: {by_publishing:.0} MB"))
             .goal(&format!("under {MEGABYTES_MAX} MB"), megabytes < MEGABYTES_MAX),
         Figure::new(&question("reading past all of them"), format!("{passed_in:.1} s")),
     ])

@@ -24,6 +24,7 @@ const MISSES_MAX: u32 = 12;
 impl Broker {
     /// Registers `group` after the last message of `topic`, unless it exists.
     ///
+    /// If it has predecessors, which are the same reader under earlier names, it goes on where the furthest of them has stopped.
     /// A topic that had no group `since` then, and holds no streams, has no history to skip: its messages still wait for their first
     /// reader. The group then begins at the earliest.
     ///
@@ -34,6 +35,7 @@ impl Broker {
         topic: &str,
         group: &str,
         since: Wall,
+        is_predecessor: impl Fn(&str) -> bool + Sync,
     ) -> Result<(), StoreError> {
         let space = self.space();
         let of_topic = TopicKeys::new(self.name(), topic);
@@ -48,9 +50,18 @@ impl Broker {
                 .await?
                 .map(|it| Trim::decode_record(it.bytes))
                 .transpose()?;
-            let end = self
-                .end_of_history(&of_topic, trim.unwrap_or_default(), tx.read_revision(), since)
-                .await;
+            let end = match self.furthest_cursor(topic, tx.read_revision(), &is_predecessor).await {
+                Ok(None) => {
+                    self.end_of_history(
+                        &of_topic,
+                        trim.unwrap_or_default(),
+                        tx.read_revision(),
+                        since,
+                    )
+                    .await
+                }
+                inherited => inherited,
+            };
             let Some(cursor) = end.map_err(TransactError::Refused)? else { return Ok(()) };
             let registered = Group { registered_at_ms: space.world().wall().0, ..Group::default() };
             for (key, value) in [
@@ -65,6 +76,30 @@ impl Broker {
         };
         space.transact(Deadline::after(&**space.world(), COMMIT_WITHIN), register).await?;
         Ok(())
+    }
+
+    /// The furthest cursor of the groups that `is_meant` selects. Their failed messages stay with them.
+    async fn furthest_cursor(
+        &self,
+        topic: &str,
+        revision: u64,
+        is_meant: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<Option<Cursor>, StoreError> {
+        let snapshot = self.space().snapshot(Level::AtLeast(revision)).await?;
+        let mut groups = Scan::new(&*snapshot, &GROUPS, TopicKeys::new(self.name(), topic).groups)
+            .rows()
+            .await?;
+        groups.retain(|row| is_meant(&row.key.2));
+        let mut cursors = Vec::new();
+        for row in groups {
+            if let Some(stored) =
+                snapshot.get(&GroupKeys::new(self.name(), topic, &row.key.2).cursor).await?
+            {
+                let Cursor { floor, runs, settled, .. } = Cursor::decode_record(stored.bytes)?;
+                cursors.push(Cursor { floor, runs, settled, ..Cursor::default() });
+            }
+        }
+        Ok(cursors.into_iter().max_by_key(|cursor| cursor.settled))
     }
 
     /// The cursor after the last message; `None` if the topic has no history. This is outside the transaction, which would

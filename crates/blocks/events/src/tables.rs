@@ -609,7 +609,8 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Whether its message is parked only because it waits for another of its key; see `ledger/spill.rs`.
+    /// Whether its message is parked only because it waits for another of its key; see `ledger/spill.rs`. Redriven and urgent
+    /// messages have not failed either, but are parked without a key.
     pub(crate) fn is_spilled(&self) -> bool {
         self.failed == 0 && !self.key.is_empty()
     }

@@ -22,6 +22,7 @@ use futures_util::FutureExt;
 use outrigger_bindings::{Event, Handler, Input, Metadata, Topic, Unpublished};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings, json::Json};
+use outrigger_work::Pauses;
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
@@ -37,7 +38,7 @@ const HELD_MAX: usize = 10_000;
 /// Poll interval, for missed notifications, and the interval at which refused rows are tried again.
 const POLL: Duration = Duration::from_secs(10);
 /// First and longest delay after a failure.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(2));
 /// How long a silent runtime keeps the lock, unless the component's `timeout` is shorter.
 const LEASE: Duration = Duration::from_secs(10);
 /// Timeout for publishing one event.
@@ -118,16 +119,19 @@ impl Outbox {
 
     async fn publish_all(&self, publisher: &dyn Handler) -> String {
         let ConnectorContext { world, component, .. } = self.client.context();
-        let (mut backoff, mut progress) = (BACKOFF.0, Progress::default());
+        let mut pauses = PAUSES;
+        let mut progress = Progress::default();
         loop {
             let Err(Stall(why)) = self.follow(publisher, &mut progress).await;
             publisher.report_stall(&why);
-            backoff = if progress.stall.is_some() { BACKOFF.1.min(backoff * 2) } else { BACKOFF.0 };
+            if progress.stall.is_none() {
+                pauses.reset();
+            }
             if progress.stall.as_ref() != Some(&why) {
                 tracing::warn!("the outbox {} of {component} is stalled: {why}", self.table);
                 progress.stall = Some(why);
             }
-            world.sleep(backoff).await;
+            world.sleep(pauses.fail()).await;
         }
     }
 

@@ -205,7 +205,12 @@ impl HttpApp {
                     known.send_modify(|known| _ = known.get_or_insert_default());
                 }
             }
-            host.world.sleep(PROBE_INTERVALS.0 * (1 << failures)).await;
+            host.world
+                .sleep(
+                    outrigger_work::Pauses::new(PROBE_INTERVALS.0, Duration::MAX)
+                        .after(failures + 1),
+                )
+                .await;
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A change has its own writes; acknowledging a message in the log only moves the cursor and is not a change. A change
 //! is *light* if it only deletes, and *heavy* if it needs space: the copy of a failed message, or a dead letter.
-//! Changes concern different messages, so their order does not matter.
+//! Each queue is committed in its order. Between the two, order does not matter, since changes concern different messages.
 
 use super::{Ledger, Pending, Plan};
 use crate::{

@@ -128,9 +128,9 @@ pub(super) struct Join {
     app: String,
     #[prost(string, tag = "16")]
     version: String,
-    /// See [`SubscribeOptions::skipping`].
+    /// Whether it is not [skipping](SubscribeOptions::skipping). The members of earlier releases all are.
     #[prost(bool, tag = "17")]
-    may_skip: bool,
+    is_projection: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -210,7 +210,7 @@ impl Join {
             survivor: Some(survivor.id()),
             app: options.instance_of.0.clone(),
             version: options.instance_of.1.clone(),
-            may_skip: options.may_skip(),
+            is_projection: !options.may_skip(),
             offer,
         }
     }
@@ -252,7 +252,7 @@ impl Join {
             instance_of: (self.app, self.version),
             ..SubscribeOptions::new(self.topic, self.group)
         };
-        if self.may_skip { options.skipping() } else { options }
+        if self.is_projection { options } else { options.skipping() }
     }
 }
 

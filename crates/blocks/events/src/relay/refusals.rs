@@ -5,6 +5,7 @@ use crate::{
     dead_letter::{CAUSE, Cause, KEY, Provenance},
     envelope::Envelope,
     external::Copies,
+    identity::fingerprint,
 };
 use outrigger_kernel::Mono;
 use std::{
@@ -12,7 +13,7 @@ use std::{
     sync::{Mutex, PoisonError},
     time::Duration,
 };
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The topic under which these dead letters are listed. It is only in the runtime's store.
 pub(crate) const REFUSED_TOPIC: &str = "outrigger-refused";
@@ -30,7 +31,7 @@ const REMEMBERED_MAX: usize = 100_000;
 /// The refusals of one external broker.
 pub(super) struct Refusals {
     dead_letters: Copies,
-    /// When each event was first refused, by a hash of its topic and payload.
+    /// When each event was first refused, by a hash of its topic and identity. An announcement gets a new envelope at each attempt.
     since: Mutex<HashMap<u64, Mono>>,
 }
 
@@ -96,7 +97,7 @@ impl Refusals {
             if !is_first || !error.is_refusal() {
                 continue;
             }
-            let hash = xxh3_64_with_seed(&message.data, xxh3_64(topic.as_bytes()));
+            let hash = xxh3_64_with_seed(topic.as_bytes(), fingerprint(&message.data));
             match since.get(&hash) {
                 Some(first) if now.since(*first) >= GIVEN_UP_AFTER => {
                     since.remove(&hash);

@@ -128,13 +128,21 @@ async fn subscribe(
     };
     // Several apps may have the same `consumerID`. One that ends with the runtime would lose the events of each restart.
     let own = &component.consumer_group;
+    let stable_name = format!("{app}--{purpose}");
     let group = if own == app || embedded.is_some_and(|broker| broker.is_temporary(own)) {
-        format!("{app}--{purpose}")
+        stable_name.clone()
     } else {
-        format!("{own}--{app}--{purpose}")
+        format!("{own}--{stable_name}")
     };
     if let (Some(broker), Duty::Trigger { reads_history: false, .. }) = (embedded, &reader.duty) {
-        broker.register_at_end(topic, &group, since).await.map_err(|error| error.to_string())?;
+        // A trigger is not new because its `consumerID` is, as `{podName}` is at each deploy.
+        let is_predecessor = |other: &str| {
+            other.strip_suffix(&stable_name).is_some_and(|id| id.is_empty() || id.ends_with("--"))
+        };
+        broker
+            .register_at_end(topic, &group, since, is_predecessor)
+            .await
+            .map_err(|error| error.to_string())?;
     }
     let mut options = SubscribeOptions::new(topic, group).skipping();
     options.max_in_flight = IN_FLIGHT;

@@ -28,7 +28,6 @@ use crate::{
         PubsubComponent, event_types, observed,
         upcast::{has_version, upcast},
     },
-    consumers::BULK_BYTES_MAX,
     deliver_until,
     delivery::EXPIRED,
     metrics::{self, Outcome},
@@ -50,16 +49,13 @@ use outrigger_server::{
 use outrigger_work::{Away, Caller, NoAnswer};
 use std::{
     borrow::Cow,
-    collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, OnceLock, PoisonError, atomic::Ordering},
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
 
-const NO_STATUS: &str = "the app returned no status for it";
-/// What an entry of a bulk takes besides its event and metadata, at most.
-const ENTRY_BYTES: usize = 256;
+pub(super) const NO_STATUS: &str = "the app returned no status for it";
 /// The most by which our timeout precedes the dispatcher's.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
 /// A deadline further away than this counts as none.
@@ -250,7 +246,7 @@ impl<T: Transport> Consumer for AppConsumer<T> {
         {
             return Box::pin(async move { vec![self.deliver_one(only).await] });
         }
-        Box::pin(self.context.deliver(&self.transport, batch))
+        Box::pin(super::batch::deliver(&self.context, &self.transport, batch))
     }
 }
 
@@ -338,7 +334,7 @@ impl Context {
     }
 
     /// Decodes an event and chooses its route. The error is the verdict on an invalid or unrouted one, which the app never sees.
-    fn open(&self, delivery: Delivery) -> Result<Event, Verdict> {
+    pub(super) fn open(&self, delivery: Delivery) -> Result<Event, Verdict> {
         let data = delivery.data.clone();
         self.reader.open(delivery, self.world().wall()).inspect_err(|verdict| {
             let metrics = &self.target.metrics;
@@ -350,55 +346,12 @@ impl Context {
         })
     }
 
-    /// Delivers a batch, and returns a verdict for each message, in order. Requests are sent one after the other.
-    async fn deliver(&self, transport: &impl Transport, batch: Vec<Delivery>) -> Vec<Verdict> {
-        let mut verdicts = vec![Verdict::retry(NO_STATUS); batch.len()];
-        let mut requests = BTreeMap::<_, (Vec<usize>, Vec<Event>)>::new();
-        for (index, delivery) in batch.into_iter().enumerate() {
-            match self.open(delivery) {
-                Ok(event) => {
-                    let request_index = if self.bulk { 0 } else { index };
-                    let request = requests.entry((request_index, event.path.clone())).or_default();
-                    request.0.push(index);
-                    request.1.push(event);
-                }
-                Err(verdict) => {
-                    let comes_again = verdict.is_failure();
-                    verdicts[index] = verdict;
-                    if comes_again {
-                        // Later events must not overtake it.
-                        verdicts[index + 1..].fill(Verdict::Release);
-                        break;
-                    }
-                }
-            }
-        }
-        let bytes = |event: &Event| entry_bytes(event) + transport.extra_bytes(event);
-        for (indexes, events) in requests.into_values() {
-            let (mut indexes, mut rest) = (indexes.into_iter(), &events[..]);
-            while !rest.is_empty() {
-                let (part, later) = rest.split_at(if rest.len() == 1 {
-                    1
-                } else {
-                    fitting(rest.iter().map(bytes))
-                });
-                let answered = self.request(transport, part).await;
-                // Later events must not overtake one that comes again.
-                let goes_on =
-                    answered.iter().all(|it| matches!(it, Verdict::Ack | Verdict::Drop { .. }));
-                rest = if goes_on { later } else { &[] };
-                answered
-                    .into_iter()
-                    .zip(&mut indexes)
-                    .for_each(|(verdict, index)| verdicts[index] = verdict);
-            }
-            indexes.for_each(|index| verdicts[index] = Verdict::Release);
-        }
-        verdicts
-    }
-
     /// Sends one request with `events`, and reports on it.
-    async fn request<T: Transport>(&self, transport: &T, events: &[Event]) -> Vec<Verdict> {
+    pub(super) async fn request<T: Transport>(
+        &self,
+        transport: &T,
+        events: &[Event],
+    ) -> Vec<Verdict> {
         let Some(deadline) = events.iter().map(|event| event.delivery.deadline).min() else {
             return Vec::new();
         };
@@ -682,26 +635,4 @@ fn outcome(verdict: &Verdict) -> Outcome {
         Verdict::Retry { .. } | Verdict::Crash { .. } | Verdict::Release => Outcome::Retry,
         Verdict::Drop { .. } => Outcome::Drop,
     }
-}
-
-/// About how many bytes `event` takes in a bulk request.
-fn entry_bytes(event: &Event) -> usize {
-    let metadata = event.delivery.metadata.iter().map(|(name, value)| name.len() + value.len() + 8);
-    event.json.len() + metadata.sum::<usize>() + ENTRY_BYTES
-}
-
-/// How many events of these sizes go into one request.
-fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
-    let mut bytes = 0;
-    let fits = |size: &usize| {
-        bytes += size;
-        bytes <= BULK_BYTES_MAX
-    };
-    sizes.take_while(fits).count().max(1)
-}
-
-#[cfg(test)]
-#[test]
-fn a_bulk_ends_below_the_size_that_apps_refuse() {
-    assert_eq!([fitting([50_000; 100].into_iter()), fitting([5 << 20, 1].into_iter())], [62, 1]);
 }

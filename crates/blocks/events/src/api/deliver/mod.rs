@@ -20,6 +20,7 @@
 //! | `event.rs` | from a message to an event, its path and its headers |
 //! | `http_app.rs`, `grpc_app.rs` | calling the app, with one event or many, and interpreting its response |
 //! | `stream.rs`, `stream_channel.rs`, `stream_message.rs` | streaming subscriptions |
+//! | `batch.rs` | from a batch to requests, by route and size |
 //! | `in_process.rs` | pulling, triggers and replies |
 //! | `standby.rs` | staying out of the groups of other brokers during a rollout |
 //! | `interruptions.rs` | events that keep ending their stream |
@@ -33,6 +34,7 @@
 //! Nothing is queued here except deliveries in flight.
 
 mod absence;
+mod batch;
 mod delivery;
 mod discovery;
 mod event;

@@ -1,7 +1,8 @@
 //! The channel of one streaming subscription: the events that wait to be sent to the app, and those that wait for its verdict.
 //!
 //! A verdict names only the `id` of its event, which is not unique: the events of different event streams often share one. So an event
-//! is not sent while another with its `id` has no verdict.
+//! is not sent while another with its `id` has no verdict. That holds after a timeout too, since the verdict may still come. If it never
+//! does, the stream is ended, which is the only way to make the `id` usable again.
 
 use super::{
     delivery::{Context, Transport},
@@ -11,7 +12,7 @@ use super::{
     listeners::Listeners,
     stream_message,
 };
-use crate::{Verdict, api::observed};
+use crate::{Verdict, api::observed, identity::fingerprint};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use futures_util::Stream;
@@ -25,6 +26,9 @@ use std::{
 };
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+
+/// Most events whose verdicts are still expected after their timeouts.
+const OVERDUE_MAX: usize = 100_000;
 
 /// The transport over one stream. An event for which no verdict will come is released.
 #[derive(Debug)]
@@ -45,6 +49,10 @@ struct State {
     queued: VecDeque<Queued>,
     /// By the `id` of the event.
     sent: HashMap<String, Awaited, RandomState>,
+    /// The events that have timed out, by their `id`.
+    overdue: HashMap<String, Overdue, RandomState>,
+    /// Whether it has to end, because verdicts have not come.
+    is_clogged: bool,
     /// Whether the event that was sent last is a suspect, which nothing may join.
     has_sent_suspect: bool,
     /// The sending side, while it has nothing to send.
@@ -71,7 +79,16 @@ struct Queued {
 #[derive(Debug)]
 struct Awaited {
     delivery_id: String,
+    /// The event.
+    json: Bytes,
     verdict: oneshot::Sender<Verdict>,
+}
+
+#[derive(Debug)]
+struct Overdue {
+    fingerprint: u64,
+    /// How many verdicts are missing. The event itself may be sent again meanwhile.
+    verdicts: u32,
 }
 
 impl StreamChannel {
@@ -113,7 +130,11 @@ impl StreamChannel {
             if state.stage != Stage::Open {
                 return None;
             }
-            let awaited = Awaited { delivery_id: event.delivery.id.clone(), verdict };
+            let awaited = Awaited {
+                delivery_id: event.delivery.id.clone(),
+                json: event.json.clone(),
+                verdict,
+            };
             state.queued.push_back(Queued { id: event.id.clone(), message, is_suspect, awaited });
             state.wake_sender();
         }
@@ -129,7 +150,10 @@ impl StreamChannel {
 impl State {
     /// Takes the first queued event that may be sent now.
     fn send_next(&mut self, sent_max: usize) -> Option<Bytes> {
-        let index = self.queued.iter().position(|next| !self.sent.contains_key(&next.id))?;
+        let index = self
+            .queued
+            .iter()
+            .position(|next| !self.sent.contains_key(&next.id) && !self.is_reserved(next))?;
         let must_be_alone = self.has_sent_suspect || self.queued[index].is_suspect;
         if self.sent.len() >= if must_be_alone { 1 } else { sent_max } {
             return None;
@@ -140,8 +164,39 @@ impl State {
         Some(message)
     }
 
+    /// Whether a late verdict on another event could be taken for that on `queued`.
+    fn is_reserved(&self, queued: &Queued) -> bool {
+        self.overdue
+            .get(&queued.id)
+            .is_some_and(|it| it.fingerprint != fingerprint(&queued.awaited.json))
+    }
+
+    /// Removes the events for whose verdicts nobody waits any longer.
+    fn remove_timed_out(&mut self) {
+        let has_waited_in_vain =
+            |it: &Queued| it.awaited.verdict.is_closed() && self.is_reserved(it);
+        self.is_clogged |=
+            self.queued.iter().any(has_waited_in_vain) || self.overdue.len() >= OVERDUE_MAX;
+        self.queued.retain(|queued| !queued.awaited.verdict.is_closed());
+        for (id, awaited) in self.sent.extract_if(|_, awaited| awaited.verdict.is_closed()) {
+            let first = Overdue { fingerprint: fingerprint(&awaited.json), verdicts: 0 };
+            self.overdue.entry(id).or_insert(first).verdicts += 1;
+        }
+    }
+
+    fn count_late_verdict(&mut self, id: &str) {
+        match self.overdue.get_mut(id) {
+            Some(overdue) if overdue.verdicts > 1 => overdue.verdicts -= 1,
+            _ => drop(self.overdue.remove(id)),
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.stage == Stage::Ended || self.is_clogged
+    }
+
     fn wake_sender(&mut self) {
-        let has_work = !self.queued.is_empty() || self.stage == Stage::Ended;
+        let has_work = !self.queued.is_empty() || self.is_over();
         if let Some(sender) = self.sender.take_if(|_| has_work) {
             sender.wake();
         }
@@ -161,8 +216,7 @@ impl Drop for Waiting<'_> {
         }
         self.answer.close();
         let mut state = self.channel.state();
-        state.queued.retain(|queued| !queued.awaited.verdict.is_closed());
-        state.sent.retain(|_, awaited| !awaited.verdict.is_closed());
+        state.remove_timed_out();
         state.wake_sender();
     }
 }
@@ -247,9 +301,11 @@ impl Stream for Events {
     fn poll_next(self: Pin<&mut Self>, context: &mut task::Context<'_>) -> Poll<Option<Bytes>> {
         let channel = &self.0.channel;
         let mut state = channel.state();
-        let next = state.send_next(channel.sent_max);
-        if next.is_some() || state.stage == Stage::Ended {
-            return Poll::Ready(next);
+        if state.is_over() {
+            return Poll::Ready(None);
+        }
+        if let Some(next) = state.send_next(channel.sent_max) {
+            return Poll::Ready(Some(next));
         }
         state.sender = Some(context.waker().clone());
         Poll::Pending
@@ -265,6 +321,9 @@ impl Verdicts {
     pub(crate) fn settle(&self, id: &str, status: i32) -> bool {
         let mut state = self.0.channel.state();
         let awaited = state.sent.remove(id);
+        if awaited.is_none() {
+            state.count_late_verdict(id);
+        }
         state.wake_sender();
         drop(state);
         awaited.is_some_and(|awaited| awaited.verdict.send(of_grpc(status)).is_ok())

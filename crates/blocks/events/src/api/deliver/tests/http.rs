@@ -196,3 +196,34 @@ async fn raw_messages_arrive_in_an_envelope() {
     assert_eq!(event["type"], "com.dapr.event.sent");
     subscriptions.stop(super::TIMEOUT).await;
 }
+
+#[tokio::test]
+async fn a_bulk_keeps_the_order_of_a_key_across_routes_and_failures() {
+    let fixture = Fixture::new();
+    let calls = AtomicU32::new(0);
+    let mut server = HttpServer::start(&fixture, move |call| {
+        if asked(call) {
+            return (404, String::new());
+        }
+        let status = if calls.fetch_add(1, Ordering::SeqCst) == 0 { "RETRY" } else { "SUCCESS" };
+        let id = &call.json()["entries"][0]["entryId"];
+        (200, format!(r#"{{"statuses":[{{"entryId":{id},"status":"{status}"}}]}}"#))
+    })
+    .await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
+    let spec = "  bulkSubscribe: {enabled: true, maxAwaitDurationMs: 50}\n  routes: {rules: [{match: event.type == 'big', path: /big}], default: /rest}\n";
+    let keyed = [("1", "x"), ("2", "big"), ("3", "x")].map(|(id, kind)| crate::NewMessage {
+        data: event(id, kind).into(),
+        key: "k".to_owned(),
+        metadata: [("partitionKey".to_owned(), "k".to_owned())].into(),
+        ..Default::default()
+    });
+    let due = outrigger_kernel::Deadline::after(&*fixture.world, super::TIMEOUT);
+    fixture.embedded().publish("orders", keyed.into(), due).await.unwrap();
+    fixture
+        .soon(subscriptions.start(declared(&[("orders", spec)]), fixture.components(), None))
+        .await;
+    for id in ["1", "1", "2", "3"] {
+        assert_eq!(server.call(&fixture).await.json()["entries"][0]["event"]["id"], id);
+    }
+}

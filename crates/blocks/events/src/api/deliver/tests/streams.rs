@@ -343,3 +343,26 @@ async fn streams_that_are_ended_finish_their_events_and_get_no_more() {
     assert!(judge.settle("1", 0));
     assert!(fixture.soon(events.next()).await.is_none());
 }
+
+#[tokio::test]
+async fn the_id_of_an_event_that_has_timed_out_waits_for_its_verdict_or_ends_the_stream() {
+    for is_answered in [true, false] {
+        let fixture =
+            Fixture::with(|component| component.inbound.timeout = Some(Duration::from_millis(500)));
+        let subscriptions = Subscriptions::new(fixture.target(None));
+        let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+        fixture.publish("orders", [event("1", "x")]).await;
+        next(&fixture, &mut events).await;
+        next(&fixture, &mut events).await;
+        assert!(judge.settle("1", 0));
+        fixture
+            .publish("orders", [event("1", "x").replace("shop", "other"), event("2", "x")])
+            .await;
+        assert_eq!(next(&fixture, &mut events).await.id, "2");
+        assert!(judge.settle("2", 0));
+        if is_answered {
+            assert!(!judge.settle("1", 0));
+        }
+        assert_eq!(fixture.soon(events.next()).await.is_some(), is_answered);
+    }
+}
