@@ -178,3 +178,21 @@ fn the_apps_of_one_process_each_call_their_own_endpoint() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_configuration_that_is_cut_off_leaves_its_restrictions_in_force() -> Result<()> {
+    let head = "apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: shop}\nspec:";
+    let folder = Folder::new("cut")?;
+    let file = folder.write(
+        "config.yaml",
+        &format!("{head} {{api: {{denied: [{{name: state, version: v1, protocol: http}}]}}}}"),
+    )?;
+    let node = Start::sidecar("shop").flag("--config", &file.to_string_lossy()).ready()?;
+    let is_open = || status(node.ports.http, "/v1.0/state/statestore/k") == 204;
+    folder.write("config.yaml", head)?;
+    eventually("the refusal", || node.log().contains("has no spec").then_some(()));
+    assert!(!is_open());
+    folder.write("config.yaml", &format!("{head} {{}}"))?;
+    eventually("the reload", || is_open().then_some(()));
+    Ok(())
+}

@@ -187,6 +187,34 @@ fn refuse_losses(known: &Applied, loaded: &Loaded) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Refuses a change of restrictions while a file of the configuration ends before its settings, as a half-written one does.
+fn refuse_cut_configuration(known: &Applied, new: &Configuration) -> Result<(), Failure> {
+    fn restrictions(of: &Configuration) -> impl PartialEq {
+        (
+            &of.access_control,
+            &of.api,
+            &of.secret_scopes,
+            &of.components_deny,
+            &of.http_pipeline,
+            &of.app_http_pipeline,
+        )
+    }
+    let lacks_spec = |file: &&PathBuf| {
+        let text = std::fs::read_to_string(file).unwrap_or_default();
+        outrigger_resources::plain_value(&text)
+            .is_ok_and(|it| it["kind"] == "Configuration" && it["spec"].is_null())
+    };
+    match known.sidecar.settings().configuration.iter().find(lacks_spec) {
+        Some(file) if restrictions(&known.configuration) != restrictions(new) => {
+            let what = "the configuration has no spec, and its restrictions would change";
+            let failure = Failure::new("OUTR-0158", Exit::Usage, what).at(file.display());
+            Err(failure
+                .help("write the rest of the file, or `spec: {}` if it is meant to be empty"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Whether a file with resources in force has been emptied just now. One that stays empty must not delay every later reload.
 fn has_emptied_file(known: &[Applied], world: &dyn World) -> bool {
     let resources = known.iter().flat_map(|it| &it.loaded.resources);
@@ -342,6 +370,7 @@ async fn refresh(
     known.declared.extend(known.loaded.component_names(false).map(str::to_owned));
     refuse_losses(known, &loaded)?;
     let (configuration, issues) = sidecar::configuration(node, settings)?;
+    refuse_cut_configuration(known, &configuration)?;
     let is_own = |issue: &&Issue| {
         settings
             .resources
