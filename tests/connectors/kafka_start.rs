@@ -20,9 +20,20 @@ async fn a_new_group_has_its_position_once_its_instance_is_ready() -> Result<()>
         SLOW_BROKER,
     ];
     let bus = component("bus", "pubsub.kafka", "v1", &entries);
+    let reads = [
+        ("topics", "positioned"),
+        ("consumerGroup", "positioned-binding"),
+        ("route", "/on/binding"),
+    ];
+    let binding = component("in", "bindings.kafka", "v1", &[&entries[..], &reads].concat());
     let app = App::subscriber("bus", &["positioned"])?;
-    let start =
-        || Start::sidecar("positioned").app_port(app.port).resource("bus.yaml", &bus).ready();
+    let start = || {
+        Start::sidecar("positioned")
+            .app_port(app.port)
+            .resource("bus.yaml", &bus)
+            .resource("in.yaml", &binding)
+            .ready()
+    };
     start()?.kill()?;
     let event = json!({"specversion": "1.0", "id": "1", "source": "s", "type": "t", "data": 7});
     broker(&entries[..1])
@@ -31,6 +42,7 @@ async fn a_new_group_has_its_position_once_its_instance_is_ready() -> Result<()>
         .await?;
     let _node = start()?;
     assert_eq!(app.wait_for("/on/positioned", 1)[0]["data"], 7);
+    wait::eventually("the binding", || app.bodies("/on/binding").contains(&event).then_some(()));
     Ok(())
 }
 

@@ -33,6 +33,10 @@ impl Block for BindingsBlock {
         InputBindings::of(host).start(host, health);
     }
 
+    fn is_starting(&self, host: &Host) -> bool {
+        InputBindings::of(host).is_starting()
+    }
+
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {
         let host = Arc::clone(host);
         Box::pin(async move { InputBindings::of(&host).detach(&*host.world).await })

@@ -234,6 +234,11 @@ pub trait Input: Send + Sync + 'static {
     /// with a permanent error, which is shown to the user.
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String>;
 
+    /// Whether a stop would now lose events, because it has yet to store where it begins to read.
+    fn is_starting(&self) -> bool {
+        false
+    }
+
     /// Whether all its events are published to a topic, so that it runs without the app.
     fn publishes(&self) -> bool {
         false

@@ -15,7 +15,10 @@ use outrigger_resources::{Issue, Settings};
 use outrigger_work::Pauses;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
@@ -54,7 +57,14 @@ pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Resul
     });
     let input = (!topics.is_empty()).then(|| {
         let retry_delay = retries.then_some(retry_delay.unwrap_or(RETRY_DELAY));
-        Arc::new(Topics { cluster, registry, topics, group, retry_delay }) as Arc<dyn Input>
+        Arc::new(Topics {
+            cluster,
+            registry,
+            topics,
+            group,
+            retry_delay,
+            tried: AtomicUsize::new(0),
+        }) as Arc<dyn Input>
     });
     Ok(Binding { output, input })
 }
@@ -104,9 +114,17 @@ struct Topics {
     group: String,
     /// Delay before a redelivery; `None` if retries are off.
     retry_delay: Option<Duration>,
+    /// For how many topics the first attempt to read has ended.
+    tried: AtomicUsize,
 }
 
 impl Input for Topics {
+    fn is_starting(&self) -> bool {
+        let is_untried = self.tried.load(Ordering::Acquire) < self.topics.len();
+        !self.cluster.options.from_oldest
+            && (is_untried || self.cluster.is_storing_first_position())
+    }
+
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String> {
         Box::pin(async move {
             join_all(self.topics.iter().map(|topic| self.read(topic, &*handler))).await;
@@ -118,10 +136,14 @@ impl Input for Topics {
 impl Topics {
     /// Reads forever, and replaces the reader whenever it fails.
     async fn read(&self, topic: &str, handler: &dyn Handler) {
+        let mut is_first = true;
         loop {
-            let why = match reader::open(&self.cluster, topic, &self.group, self.registry.clone())
-                .await
-            {
+            let opened =
+                reader::open(&self.cluster, topic, &self.group, self.registry.clone()).await;
+            if std::mem::take(&mut is_first) {
+                self.tried.fetch_add(1, Ordering::Release);
+            }
+            let why = match opened {
                 Ok(reader) => self.deliver(&reader, handler).await,
                 Err(fault) => Some(fault.to_string()),
             };

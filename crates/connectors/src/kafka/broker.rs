@@ -93,8 +93,7 @@ impl std::fmt::Debug for KafkaBroker {
 
 impl ExternalBroker for KafkaBroker {
     fn is_storing_first_position(&self) -> bool {
-        let mut histories = self.cluster.histories.iter();
-        histories.any(|(_, it)| !it.ends.is_empty() && !it.has_begun && it.failure.is_none())
+        self.cluster.is_storing_first_position()
     }
 
     fn publish<'a>(

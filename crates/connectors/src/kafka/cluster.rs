@@ -54,6 +54,13 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
+    /// Whether a reader has chosen where its group begins, and has yet to store that.
+    pub(super) fn is_storing_first_position(&self) -> bool {
+        self.histories
+            .iter()
+            .any(|(_, it)| !it.ends.is_empty() && !it.has_begun && it.failure.is_none())
+    }
+
     pub(super) fn open(
         settings: &Settings<'_>,
         context: &ConnectorContext,

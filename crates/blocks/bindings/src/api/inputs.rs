@@ -60,6 +60,8 @@ struct RunningInput {
     component: Arc<BindingComponent>,
     /// Stops the binding gracefully.
     stop: CancellationToken,
+    /// Cancelled when the app has declined the binding, or has failed to say.
+    unwanted: CancellationToken,
 }
 
 impl InputBindings {
@@ -100,7 +102,9 @@ impl InputBindings {
                 None => continue,
             };
             let stop = CancellationToken::new();
+            let unwanted = CancellationToken::new();
             let task = InputTask {
+                unwanted: unwanted.clone(),
                 host: Arc::downgrade(host),
                 world: Arc::clone(&host.world),
                 component: Arc::clone(component),
@@ -109,8 +113,18 @@ impl InputBindings {
             };
             tasks.spawn(&*host.world, "input binding", async move { task.run().await });
             let component = Arc::clone(component);
-            state.serving.insert(name.clone(), RunningInput { component, stop });
+            state.serving.insert(name.clone(), RunningInput { component, stop, unwanted });
         }
+    }
+
+    /// Whether a binding that is about to deliver [is starting](crate::Input::is_starting).
+    pub(crate) fn is_starting(&self) -> bool {
+        let state = self.state();
+        let is_healthy =
+            state.attached.iter().flatten().all(|health| *health.borrow() == Health::Healthy);
+        let wanted = state.serving.values().filter(|one| !one.unwanted.is_cancelled());
+        is_healthy
+            && wanted.flat_map(|one| &one.component.input).any(|input| input.source.is_starting())
     }
 
     /// Stops the bindings that deliver to the app, at once: it is gone.
@@ -161,6 +175,8 @@ struct InputTask {
     component: Arc<BindingComponent>,
     health: HealthWatch,
     stop: CancellationToken,
+    /// Cancelled when the app has declined the binding, or has failed to say.
+    unwanted: CancellationToken,
 }
 
 impl InputTask {
@@ -209,7 +225,11 @@ impl InputTask {
         let mut pauses = BACKOFF;
         loop {
             let Some(host) = self.host.upgrade() else { return false };
-            match subscribes(&host, &self.component).await {
+            let answer = subscribes(&host, &self.component).await;
+            if !matches!(answer, Ok(true)) {
+                self.unwanted.cancel();
+            }
+            match answer {
                 Ok(wanted) => return wanted,
                 Err(reason) if pauses.failures() == WARN_AT_ROUND => {
                     tracing::warn!(binding = %self.component.name, reason, "the app has not said whether it subscribes to the binding; asking again");
