@@ -59,3 +59,34 @@ fn from_nats() {
 fn from_kafka() {
     run_all(Source::Kafka);
 }
+
+#[test]
+fn a_receipt_outlives_a_reload_of_its_component() -> Result<()> {
+    use outrigger_tests::{Start, eventually};
+    use serde_json::json;
+    let topics = Source::Redis.create_topics("reloaded")?;
+    let node = Start::sidecar("shop")
+        .resource("pubsub.yaml", &Source::Redis.component(&topics, &[])?)
+        .ready()?;
+    let post = |action: &str, body| {
+        node.post(&format!("/v1.0-alpha1/topics/pubsub/{}/{action}", topics.events), &body)
+            .unwrap()
+            .json()
+    };
+    node.post(&format!("/v1.0/publish/pubsub/{}", topics.events), &json!(1))?;
+    let event = eventually("the event", || post("receive", json!({}))["events"].get(0).cloned());
+    node.home.write(
+        "resources/pubsub.yaml",
+        &Source::Redis.component(&topics, &[("allowedTopics", &topics.events)])?,
+    )?;
+    eventually("the reload", || {
+        node.post("/v1.0/publish/pubsub/reloaded.other", &json!(1))
+            .ok()
+            .filter(|it| it.status == 403)
+    });
+    assert_eq!(
+        post("settle", json!({"receipts": [event["receipt"]], "status": "SUCCESS"}))["done"],
+        1
+    );
+    Ok(())
+}

@@ -59,7 +59,7 @@ fn two_instances_publish_the_events_of_a_key_in_commit_order() -> Result<()> {
 fn a_refused_event_becomes_a_dead_letter_that_can_be_edited() -> Result<()> {
     let nats = Nats::shared()?;
     let limited = json!({"name": "limited", "subjects": ["limited.>"], "max_msg_size": 2_000});
-    nats.ask("$JS.API.STREAM.CREATE.limited", &limited.to_string())?;
+    nats.ask("STREAM.CREATE.limited", &limited.to_string())?;
     let pubsub = component("pubsub", "pubsub.jetstream", "v1", &[("natsURL", &nats.address())]);
     let redis = Redis::shared()?.address();
     for (kind, address) in

@@ -458,3 +458,28 @@ fn a_renamed_saga_leaves_the_history_of_its_topic_alone_unless_it_asks_for_it() 
     }
     Ok(())
 }
+
+#[test]
+fn a_trigger_keeps_its_failed_events_when_its_consumer_id_changes() -> Result<()> {
+    let app = services()?;
+    let data = Folder::new("sagas")?;
+    let start = |consumer_id, member: &str| {
+        let log = outrigger_tests::components::component(
+            "log",
+            "pubsub.outrigger",
+            "v1",
+            &[("consumerID", consumer_id)],
+        );
+        let spec = format!(
+            " {{triggers: [{{pubsub: log, topic: orders, when: event.data.{member}}}], steps: [{{name: a, call: {{app: shop, path: /do/charge}}}}]}}"
+        );
+        shop(&app, &spec).resource("log.yaml", &log).data(data.path()).ready()
+    };
+    let mut first = start("pod-1", "typo")?;
+    accepted(&first, "/v1.0/publish/log/orders", &json!({"paid": true}))?;
+    eventually("its failure", || has_problem(&first, "event-failing"));
+    first.stop()?;
+    let _second = start("pod-2", "paid")?;
+    assert_eq!(app.wait_for("/do/charge", 1), [json!({"paid": true})]);
+    Ok(())
+}

@@ -267,3 +267,33 @@ fn a_projection_without_its_route_waits_until_an_operator_skips_the_event() -> R
     );
     Ok(())
 }
+
+#[test]
+fn a_skip_leaves_the_deliveries_of_other_streams_alone() -> Result<()> {
+    let node = bank("accounts").ready()?;
+    let post = |action: &str, body: Value| {
+        node.post(&format!("/v1.0-alpha1/topics/pubsub/accounts/{action}"), &body).unwrap().json()
+    };
+    let receive =
+        || eventually("an event", || post("receive", json!({}))["events"].get(0).cloned());
+    let settle = |event: &Value, status| {
+        post("settle", json!({"receipts": [event["receipt"]], "status": status}))["done"].take()
+    };
+    append(&node, "healthy", None, &["slow"])?;
+    let slow = receive();
+    append(&node, "failing", None, &["bad", "next"])?;
+    let bad = receive();
+    settle(&bad, "RETRY");
+    eventually("the skip", || {
+        stdout_of(&node, &["topic", "skip", "pubsub", "accounts", "bank", bad["id"].as_str()?]).ok()
+    });
+    assert_eq!(receive()["message"]["id"], "next");
+    assert_eq!(settle(&slow, "SUCCESS"), 1);
+
+    let into_streams = node.post(
+        "/v1.0-alpha1/topics/pubsub/other/receive",
+        &json!({"deadLetterTopic": "accounts"}),
+    )?;
+    assert!(into_streams.text().contains("holds event streams"), "{into_streams:?}");
+    Ok(())
+}

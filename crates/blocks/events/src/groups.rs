@@ -6,8 +6,8 @@ use crate::{
     publish, stats,
     sweep::COMMIT_WITHIN,
     tables::{
-        Cursor, GROUPS, Group, GroupKeys, TEMPORARY_GROUPS, Tally, TemporaryGroup, TopicKeys, Trim,
-        stamp_of,
+        Claim, Cursor, GROUPS, Group, GroupKeys, TEMPORARY_GROUPS, Tally, TemporaryGroup,
+        TopicKeys, Trim, stamp_of,
     },
 };
 use outrigger_kernel::{Deadline, Wall, within};
@@ -24,7 +24,6 @@ const MISSES_MAX: u32 = 12;
 impl Broker {
     /// Registers `group` after the last message of `topic`, unless it exists.
     ///
-    /// If it has predecessors, which are the same reader under earlier names, it goes on where the furthest of them has stopped.
     /// A topic that had no group `since` then, and holds no streams, has no history to skip: its messages still wait for their first
     /// reader. The group then begins at the earliest.
     ///
@@ -35,7 +34,6 @@ impl Broker {
         topic: &str,
         group: &str,
         since: Wall,
-        is_predecessor: impl Fn(&str) -> bool + Sync,
     ) -> Result<(), StoreError> {
         let space = self.space();
         let of_topic = TopicKeys::new(self.name(), topic);
@@ -50,18 +48,9 @@ impl Broker {
                 .await?
                 .map(|it| Trim::decode_record(it.bytes))
                 .transpose()?;
-            let end = match self.furthest_cursor(topic, tx.read_revision(), &is_predecessor).await {
-                Ok(None) => {
-                    self.end_of_history(
-                        &of_topic,
-                        trim.unwrap_or_default(),
-                        tx.read_revision(),
-                        since,
-                    )
-                    .await
-                }
-                inherited => inherited,
-            };
+            let end = self
+                .end_of_history(&of_topic, trim.unwrap_or_default(), tx.read_revision(), since)
+                .await;
             let Some(cursor) = end.map_err(TransactError::Refused)? else { return Ok(()) };
             let registered = Group { registered_at_ms: space.world().wall().0, ..Group::default() };
             for (key, value) in [
@@ -78,28 +67,38 @@ impl Broker {
         Ok(())
     }
 
-    /// The furthest cursor of the groups that `is_meant` selects. Their failed messages stay with them.
-    async fn furthest_cursor(
+    /// The group with which `app` has read `topic` before, unless `wanted` exists: the furthest of its groups that `is_meant` selects.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn earlier_group(
         &self,
         topic: &str,
-        revision: u64,
+        app: &str,
+        wanted: &str,
         is_meant: &(dyn Fn(&str) -> bool + Sync),
-    ) -> Result<Option<Cursor>, StoreError> {
-        let snapshot = self.space().snapshot(Level::AtLeast(revision)).await?;
-        let mut groups = Scan::new(&*snapshot, &GROUPS, TopicKeys::new(self.name(), topic).groups)
+    ) -> Result<Option<String>, StoreError> {
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
+        let groups = Scan::new(&*snapshot, &GROUPS, TopicKeys::new(self.name(), topic).groups)
             .rows()
             .await?;
-        groups.retain(|row| is_meant(&row.key.2));
-        let mut cursors = Vec::new();
-        for row in groups {
-            if let Some(stored) =
-                snapshot.get(&GroupKeys::new(self.name(), topic, &row.key.2).cursor).await?
+        let mut names = Vec::from_iter(groups.into_iter().map(|row| row.key.2));
+        if names.iter().any(|name| name == wanted) {
+            return Ok(None);
+        }
+        names.retain(|name| is_meant(name));
+        let mut furthest = None;
+        for name in names {
+            let keys = GroupKeys::new(self.name(), topic, &name);
+            // The claim tells the app from one with the same id in another namespace.
+            if let Some(claim) = snapshot.get(&keys.claim).await?
+                && Claim::decode_record(claim.bytes)?.app == app
+                && let Some(cursor) = snapshot.get(&keys.cursor).await?
             {
-                let Cursor { floor, runs, settled, .. } = Cursor::decode_record(stored.bytes)?;
-                cursors.push(Cursor { floor, runs, settled, ..Cursor::default() });
+                furthest = furthest.max(Some((Cursor::decode_record(cursor.bytes)?.settled, name)));
             }
         }
-        Ok(cursors.into_iter().max_by_key(|cursor| cursor.settled))
+        Ok(furthest.map(|(_, name)| name))
     }
 
     /// The cursor after the last message; `None` if the topic has no history. This is outside the transaction, which would

@@ -159,6 +159,16 @@ impl Puller {
         }
     }
 
+    /// The same in the background. An unused member of an external broker's group would keep its partitions, and read ahead.
+    pub(crate) fn leave(self: &Arc<Self>, grace: Duration) {
+        let puller = Arc::clone(self);
+        drop(
+            self.leases
+                .world
+                .spawn("events pull leave", Box::pin(async move { puller.stop(grace).await })),
+        );
+    }
+
     /// Gives the verdict on a message. Returns whether it was still leased.
     pub fn settle(&self, receipt: &str, verdict: Verdict) -> bool {
         let Some(number) = self.number(receipt) else { return false };

@@ -3,9 +3,9 @@
 use crate::{
     Broker, GroupError, StoreError, notice,
     publish::check_name,
-    tables::{ATTEMPTS, Attempts, GroupKeys, parse_id, stamped},
+    tables::{ATTEMPTS, Attempts, Claim, GroupKeys, parse_id, stamped},
 };
-use outrigger_keyspace::{KeyRange, Level, Space, Stamp, StoreFault, Write};
+use outrigger_keyspace::{KeyRange, Level, Record, Space, Stamp, StoreFault, Write};
 use outrigger_work::{Limit, Scan};
 
 /// The parked messages that are looked at for one commit.
@@ -54,7 +54,19 @@ pub(crate) async fn remove_parked(
     if writes.is_empty() {
         return Ok(false);
     }
-    writes.extend([Write::Delete { key: keys.claim.clone() }, notice::wake_up(keys)]);
+    // Without a claim, consumers would take the group for replayed and give up their deliveries. With one that has no owner, they
+    // take those to the next dispatcher.
+    if let Some(stored) = space.snapshot(Level::Linearizable).await?.get(&keys.claim).await? {
+        let released = Claim { owner: String::new(), ..Claim::decode_record(stored.bytes)? };
+        writes.push(Write::Put {
+            key: keys.claim.clone(),
+            value: released.encode_record(),
+            expires_at: None,
+        });
+    } else {
+        writes.push(Write::Delete { key: keys.claim.clone() });
+    }
+    writes.push(notice::wake_up(keys));
     space.write_making_room(writes).await?;
     Ok(true)
 }

@@ -19,6 +19,7 @@ pub(crate) use grpc::GrpcHealth;
 pub(crate) use http::ROUTES;
 pub(crate) use outages::Outages;
 pub use probes::{Probe, watch_standby, watch_store};
+pub use problems::is_store_full;
 pub(crate) use problems::problems;
 pub(crate) use traffic::{called, not_reached};
 

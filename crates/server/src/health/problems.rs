@@ -42,3 +42,9 @@ impl Host {
                 .any(|one| one.kind == Kind::Store && one.state == State::Away)
     }
 }
+
+/// Whether the runtime's store refuses writes for lack of space.
+#[must_use]
+pub fn is_store_full(host: &Host) -> bool {
+    host.outages().troubles(&host.app_id).iter().any(|one| one.kind == Kind::Disk)
+}

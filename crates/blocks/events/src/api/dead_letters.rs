@@ -17,6 +17,7 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::World;
+use outrigger_schemas::{Checker, Mismatch};
 use outrigger_server::{
     clock::past,
     errors::{Fault, malformed},
@@ -193,6 +194,9 @@ async fn edited(
         && let Ok(mut event) = Envelope::parse(&published)
     {
         event.set_data(data);
+        check_schema(x, &letter.notes.topic, &event)
+            .await
+            .map_err(|why| malformed(&why.to_string()))?;
         return Ok(event.to_json());
     }
     // Other payloads than JSON are shown, and given, as a string.
@@ -200,6 +204,14 @@ async fn edited(
         && serde_json::from_slice::<&RawValue>(&published).is_ok();
     let text = serde_json::from_str::<String>(data.get()).ok().filter(|_| !is_json);
     Ok(text.map_or_else(|| Bytes::copy_from_slice(data.get().as_bytes()), Bytes::from))
+}
+
+/// Validates an edited `event` as of the schema version that it was published with.
+async fn check_schema(x: &Exchange<'_>, topic: &str, event: &Envelope) -> Result<(), Mismatch> {
+    let Some(checker) = Checker::of(x.host) else { return Ok(()) };
+    let Some(subject) = checker.subject(topic).await? else { return Ok(()) };
+    let version = event.text(outrigger_server::names::SCHEMA_VERSION);
+    super::schema_check::check(&subject, &[], Some(event), version.as_deref()).map(drop)
 }
 
 fn not_found(id: &str) -> Fault {

@@ -162,7 +162,7 @@ fn refused(pubsub: &str, why: &StreamRefused) -> Fault {
     let entry = match why {
         StreamRefused::NoTopic => &codes::TOPIC_EMPTY,
         StreamRefused::Forbidden { .. } => &codes::PUBSUB_FORBIDDEN,
-        StreamRefused::Pattern(_) => {
+        StreamRefused::Invalid(_) => {
             let fault = Fault::new(&codes::PUBSUB_SUBSCRIBE, why.to_string());
             return fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument);
         }

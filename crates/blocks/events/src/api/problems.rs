@@ -304,12 +304,13 @@ fn late(
     let Registered { broker, topic, group, .. } = one;
     let has_consumer = readers.may_have_consumer(one);
     let since = if has_consumer { lag.waiting_since } else { lag.oldest };
-    let since = since.filter(|since| since.plus(LATE_AFTER) <= now)?;
+    // In a full store, any backlog may be what takes the room.
+    let since = since.filter(|since| readers.is_store_full || since.plus(LATE_AFTER) <= now)?;
     let what =
         format!("the group {group} of {broker}/{topic} is {} behind", counted(lag.events, "event"));
     let (kind, cause) = match lag.failing.iter().find(|(_, failed)| !failed.key.is_empty()) {
         _ if !has_consumer => {
-            ("no-consumer", "no running app reads as this group; if none is meant to, delete it with `outrigger topic delete-group`".to_owned())
+            ("no-consumer", "no running app reads as this group; if its consumerID was changed, change that back until it has caught up; if none is meant to, free its events with `outrigger topic replay --end`, and delete it with `outrigger topic delete-group`".to_owned())
         }
         Some((id, _)) => (
             "group-lags",

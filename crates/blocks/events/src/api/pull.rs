@@ -66,6 +66,8 @@ pub(crate) struct Pullers {
 
 /// Where events are pulled from.
 struct PullSource {
+    /// The name of the component, which a reload may give another `broker`.
+    pubsub: Arc<str>,
     broker: AnyBroker,
     topic: String,
     group: String,
@@ -110,6 +112,11 @@ impl Pullers {
             return Arc::clone(puller);
         }
         all.retain(|(_, puller)| !puller.is_idle());
+        for (known, puller) in all.iter() {
+            if known.pubsub == source.pubsub && !known.broker.is(&source.broker) {
+                puller.leave(LEASE_MAX);
+            }
+        }
         let puller = make(&source);
         all.push((source, Arc::clone(&puller)));
         puller
@@ -118,12 +125,12 @@ impl Pullers {
     /// Applies `done` to each receipt, and returns the receipts that no puller of the topic accepted.
     fn apply(
         &self,
-        (broker, topic): (&AnyBroker, &str),
+        (pubsub, topic): (&str, &str),
         receipts: Vec<String>,
         done: impl Fn(&Puller, &str) -> bool,
     ) -> Vec<String> {
         let all = self.all();
-        let of_topic = |source: &PullSource| source.topic == topic && source.broker.is(broker);
+        let of_topic = |source: &PullSource| source.topic == topic && *source.pubsub == *pubsub;
         let pullers: Vec<_> = all.iter().filter(|(source, _)| of_topic(source)).collect();
         let unknown = |receipt: &String| !pullers.iter().any(|(_, one)| done(one, receipt));
         receipts.into_iter().filter(unknown).collect()
@@ -159,7 +166,11 @@ async fn receive(
         malformed(&format!("waitInSeconds is a number from 0 to {}", WAIT_MAX.as_secs()))
     })?;
     let lease = lease(wanted.lease_in_seconds)?;
+    component
+        .check_dead_letter_topic(wanted.dead_letter_topic.as_deref())
+        .map_err(|why| malformed(&why))?;
     let source = PullSource {
+        pubsub: Arc::clone(&component.name),
         broker: component.broker.clone(),
         topic: topic.to_string(),
         group: wanted.group.unwrap_or_else(|| component.consumer_group.clone()),
@@ -215,14 +226,7 @@ async fn receive_unless_on_standby(
             () = standby.begun() => {}
             pulled = puller.receive(max, lease, until) => return pulled,
         }
-        // It would keep its partitions, and what it has read ahead. The events that it has leased can still be settled.
-        let leaving = Arc::clone(puller);
-        drop(
-            host.world.spawn(
-                "events pull standby",
-                Box::pin(async move { leaving.stop(LEASE_MAX).await }),
-            ),
-        );
+        puller.leave(LEASE_MAX);
         if within(&*host.world, until, standby.ended()).await.is_err() {
             return Ok(Vec::new());
         }
@@ -281,6 +285,6 @@ fn apply_to_receipts(
     done: impl Fn(&Puller, &str) -> bool,
 ) -> Json<ReceiptOutcome> {
     let count = receipts.len();
-    let unknown = Pullers::of(x.host).apply((&component.broker, topic), receipts, done);
+    let unknown = Pullers::of(x.host).apply((&component.name, topic), receipts, done);
     Json(ReceiptOutcome { done: count - unknown.len(), unknown })
 }

@@ -8,6 +8,7 @@ use crate::{AnyBroker, Broker, survey::Registered};
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Host,
+    health::is_store_full,
     problems::running_apps,
     registry::forward::{local_hosts, other_processes},
 };
@@ -20,6 +21,7 @@ pub(crate) struct Store(pub(crate) Space);
 #[derive(Default)]
 pub(crate) struct Readers {
     pub(crate) store: Option<Space>,
+    pub(crate) is_store_full: bool,
     /// The storage names of the apps that run in any process.
     pub(crate) running: BTreeSet<String>,
     /// The ids of the other processes that send heartbeats.
@@ -46,7 +48,13 @@ impl Readers {
         let elsewhere =
             others.iter().filter(|node| !node.is_silent()).map(|node| node.instance.id.clone());
         let store = host.part::<Store>().get().map(|store| store.0.clone());
-        Self { store, running: running_apps(host), elsewhere: elsewhere.collect(), local }
+        Self {
+            store,
+            is_store_full: is_store_full(host),
+            running: running_apps(host),
+            elsewhere: elsewhere.collect(),
+            local,
+        }
     }
 
     /// Where topics are: the store with all its brokers, and each broker in the memory of this process, with its name.

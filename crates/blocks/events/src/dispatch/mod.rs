@@ -144,6 +144,8 @@ struct Dispatcher {
     failing: Arc<AtomicBool>,
     /// Whether the group is paused.
     paused: bool,
+    /// Whether a notice has been signalled and not read. It may be that of a pause.
+    may_be_paused: bool,
     /// When the group was registered or last replayed.
     reads_since: Wall,
     /// Whether reading is suspended because too many messages failed or wait for their key.
@@ -188,6 +190,13 @@ impl Dispatcher {
                 biased;
                 saved = finished(&mut self.saving) => self.on_saved(saved),
                 confirmed = finished(&mut self.confirming) => self.on_confirmed(confirmed),
+                // Before pages, which may have messages that were published after a pause.
+                revision = self.notices.changed(), if self.notices_read => {
+                    self.seen = self.seen.max(revision);
+                    self.notices_read = false;
+                    self.is_challenged = true;
+                    self.may_be_paused = true;
+                }
                 page = finished(&mut self.reading) => self.on_page(page),
                 loaded = finished(&mut self.loading) => self.on_loaded(loaded),
                 (_, values) = finished(&mut self.spilling) => self.on_read_for_spill(values),
@@ -201,11 +210,6 @@ impl Dispatcher {
                 revision = self.watch.changed(), if self.caught_up => {
                     self.seen = self.seen.max(revision);
                     self.caught_up = false;
-                }
-                revision = self.notices.changed(), if self.notices_read => {
-                    self.seen = self.seen.max(revision);
-                    self.notices_read = false;
-                    self.is_challenged = true;
                 }
                 revision = self.urgent.changed(), if self.searched => {
                     self.seen = self.seen.max(revision);
@@ -283,6 +287,7 @@ impl Dispatcher {
         let (changes, bytes) = self.ledger.backlog();
         let messages_out = self.machine.messages_in_flight();
         self.paused
+            || self.may_be_paused
             || self.adoption.is_pending()
             || !self.closing.is_empty()
             || !self.has_lease

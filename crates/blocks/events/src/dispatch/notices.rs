@@ -34,6 +34,8 @@ impl Dispatcher {
         };
         self.superseded |= superseded;
         self.paused = paused.unwrap_or(self.paused);
+        // Unless another signal has come during this read.
+        self.may_be_paused &= !self.notices_read;
         let world = self.start.shared.space.world();
         let (mono, wall) = (world.mono(), world.wall());
         let any = !entries.is_empty();

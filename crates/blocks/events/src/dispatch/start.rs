@@ -113,6 +113,7 @@ impl Dispatcher {
             confirmed_at: Some(mono),
             has_lease: true,
             is_challenged: false,
+            may_be_paused: false,
             confirming: None,
             ledger: opened.ledger,
             holds_streams: opened.holds_streams,

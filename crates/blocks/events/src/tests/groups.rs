@@ -263,16 +263,9 @@ async fn a_group_at_the_end_skips_only_a_history_that_had_a_reader() {
     let broker = setup.broker();
     broker.keep_handled(crate::KeepHandled { time: Duration::MAX, ..Default::default() });
     setup.publish(&broker, "t", &["old"]).await;
-    for (group, expected) in
-        [("first", &["old", "first"][..]), ("second", &["second"]), ("heir", &["second", "heir"])]
-    {
+    for (group, expected) in [("first", &["old", "first"][..]), ("second", &["second"])] {
         let recorder = Recorder::acks(&setup);
-        broker
-            .register_at_end("t", group, broker.space().world().wall(), |old| {
-                (group, old) == ("heir", "first")
-            })
-            .await
-            .unwrap();
+        broker.register_at_end("t", group, broker.space().world().wall()).await.unwrap();
         setup.publish(&broker, "t", &[group]).await;
         let _handle = subscribe(&broker, options("t", group), &recorder).await;
         setup.pass(Duration::from_secs(5)).await;

@@ -39,7 +39,12 @@ async fn trouble_is_named_until_its_cause_is_gone() {
     let keyed = |text| NewMessage { key: "k".to_owned(), ..message(text) };
     let events = vec![keyed("poison"), keyed("held"), message("unwanted")];
     broker.publish("t", events, setup.soon()).await.unwrap();
-    setup.pass(Duration::from_secs(100)).await;
+    setup.pass(Duration::from_secs(1)).await;
+    let full = Readers { is_store_full: true, local: readers.local.clone(), ..Readers::default() };
+    assert!(
+        read().await.problems(&full, setup.world.wall()).iter().any(|it| it.kind == "group-lags")
+    );
+    setup.pass(Duration::from_secs(99)).await;
     assert_eq!(kinds().await, ["dead-letters", "event-failing", "group-lags"]);
     let found = problems().await;
     assert_eq!(found[0].next, "outrigger dead-letter list b 'dead ones' -a shop");

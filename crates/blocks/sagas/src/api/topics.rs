@@ -129,21 +129,21 @@ async fn subscribe(
     // Several apps may have the same `consumerID`. One that ends with the runtime would lose the events of each restart.
     let own = &component.consumer_group;
     let stable_name = format!("{app}--{purpose}");
-    let group = if own == app || embedded.is_some_and(|broker| broker.is_temporary(own)) {
+    let mut group = if own == app || embedded.is_some_and(|broker| broker.is_temporary(own)) {
         stable_name.clone()
     } else {
         format!("{own}--{stable_name}")
     };
     if let (Some(broker), Duty::Trigger { reads_history: false, .. }) = (embedded, &reader.duty) {
-        // A trigger is not new because its `consumerID` is, as `{podName}` is at each deploy.
-        let is_predecessor = |other: &str| {
+        // A trigger is not new because its `consumerID` is, as `{podName}` is at each deploy. It keeps its group, with the failed events.
+        let is_same_trigger = |other: &str| {
             other.strip_suffix(&stable_name).is_some_and(|id| id.is_empty() || id.ends_with("--"))
         };
-        broker
-            .register_at_end(topic, &group, since, is_predecessor)
-            .await
-            .map_err(|error| error.to_string())?;
+        let earlier = broker.earlier_group(topic, &component.app, &group, &is_same_trigger).await;
+        group = earlier.map_err(|error| error.to_string())?.unwrap_or(group);
+        broker.register_at_end(topic, &group, since).await.map_err(|error| error.to_string())?;
     }
+    component.check_dead_letter_topic(dead_letter_topic.as_deref())?;
     let mut options = SubscribeOptions::new(topic, group).skipping();
     options.max_in_flight = IN_FLIGHT;
     options.app.clone_from(&component.app);

@@ -281,6 +281,7 @@ impl Context {
         subscription: &Subscription,
         http: bool,
     ) -> Result<Self, String> {
+        component.check_dead_letter_topic(subscription.dead_letter_topic.as_deref())?;
         let Policy { timeout, retry, breaker, .. } = component.inbound.clone();
         let policy = Policy { timeout, retry, breaker, ..Policy::default() };
         let mut state = PolicyState::new(&policy);

@@ -63,9 +63,9 @@ pub(crate) enum StreamRefused {
     /// It names no topic.
     #[error("the topic is missing")]
     NoTopic,
-    /// The topic is a wildcard pattern.
+    /// The topic is a wildcard pattern, or the dead-letter topic cannot be used.
     #[error("{0}")]
-    Pattern(String),
+    Invalid(String),
     /// The component's scopes do not let the app subscribe to the topic.
     #[error("the app {app} may not subscribe to the topic {topic:?} of {pubsub}")]
     Forbidden {
@@ -143,7 +143,7 @@ impl StreamingSubscriptions {
             ..Subscription::new(Kind::Streaming, &component.name, &opening.topic, "/")
         };
         if let Some(reason) = subscription.refused_pattern() {
-            return Err(StreamRefused::Pattern(reason));
+            return Err(StreamRefused::Invalid(reason));
         }
         let (topic, channel) = self.enter(target, subscription, component)?;
         let mut opened = topic.opened.subscribe();
@@ -167,9 +167,8 @@ impl StreamingSubscriptions {
         if open.topics.values().map(|topic| topic.listeners.count()).sum::<usize>() >= STREAMS_MAX {
             return Err(StreamRefused::TooMany);
         }
-        // A stream has no rules, so this cannot fail.
         let context = Context::new(target.clone(), &component, &subscription, false)
-            .map_err(|_| StreamRefused::NoTopic)?;
+            .map_err(StreamRefused::Invalid)?;
         let subscription = Arc::new(subscription);
         let same = |topic: &&Arc<StreamTopic>| {
             topic.is_subscribed_to(&subscription.key())

@@ -200,6 +200,21 @@ pub(crate) fn in_flight(component: &PubsubComponent) -> u32 {
     if component.max_in_flight == 0 { IN_FLIGHT } else { component.max_in_flight }
 }
 
+impl PubsubComponent {
+    /// Checks that `topic` can take dead letters.
+    ///
+    /// # Errors
+    /// The reason why it cannot.
+    pub fn check_dead_letter_topic(&self, topic: Option<&str>) -> Result<(), String> {
+        match topic.filter(|topic| self.streams.iter().any(|one| one == topic)) {
+            Some(topic) => Err(format!(
+                "the dead-letter topic {topic} holds event streams, which only appends may write to: name another"
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
 /// The retry policy for events of `component`. The default is a few retries with `dead_letters`, and unlimited without.
 #[must_use]
 pub fn retry_policy(component: &PubsubComponent, dead_letters: bool) -> Retry {

@@ -323,7 +323,7 @@ async fn refusals() {
     };
     assert_eq!(refuse(opening("")).await, StreamRefused::NoTopic);
     assert!(matches!(refuse(opening("secret")).await, StreamRefused::Forbidden { .. }));
-    assert!(matches!(refuse(opening("orders/#")).await, StreamRefused::Pattern(_)));
+    assert!(matches!(refuse(opening("orders/#")).await, StreamRefused::Invalid(_)));
     let loops = StreamOpening { dead_letter_topic: Some("orders".to_owned()), ..opening("orders") };
     assert!(matches!(refuse(loops).await, StreamRefused::Broker(_)));
     assert!(subscriptions.list().is_empty());
