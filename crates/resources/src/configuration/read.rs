@@ -26,6 +26,10 @@ impl Configuration {
             self.head = head;
         }
         self.origins.push(report.origin(fields.position()));
+        if fields.get("spec").is_none() {
+            let message = "the Configuration has no spec, and so restricts nothing; unless the file is cut off, write `spec: {}`";
+            report.warn(codes::MISSING_FIELD, fields.position_of("spec"), message);
+        }
         section(report, fields, "spec", |report, spec| self.read_spec(report, spec));
         self
     }

@@ -124,3 +124,13 @@ fn a_token_that_a_run_file_loses_is_refused() {
         !is_refused("env: {DAPR_API_TOKEN: a, OTHER: ''}") && !is_refused("environment: {A: b}")
     );
 }
+
+#[test]
+fn a_configuration_that_ends_before_its_settings_gets_a_warning() {
+    let head = "apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: a}\n";
+    for (rest, expected) in
+        [("", &[Severity::Warning][..]), ("spec:", &[Severity::Warning]), ("spec: {}", &[])]
+    {
+        assert_eq!(severities(&format!("{head}{rest}")), expected, "{rest}");
+    }
+}
