@@ -98,6 +98,7 @@ mod hedge;
 pub mod layers;
 mod limit;
 mod matching;
+mod pauses;
 mod percentile;
 mod policy;
 mod rate;
@@ -147,6 +148,7 @@ pub use flight::{Joined, Lost, SingleFlight, SingleFlightSettings, TooManyWaiter
 pub use hedge::HedgeSettings;
 pub use limit::{AdaptiveLimit, Ended, LimitSettings};
 pub use matching::{Matching, MatchingError};
+pub use pauses::Pauses;
 pub use percentile::{CachedDuration, Percentiles, TRACKED_MAX};
 pub use policy::Policy;
 pub use rate::{

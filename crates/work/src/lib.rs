@@ -27,7 +27,6 @@ mod claims;
 mod drain;
 pub mod idempotency;
 pub mod once;
-mod pauses;
 pub mod planted;
 mod scan;
 mod slots;
@@ -40,7 +39,7 @@ mod tracker;
 
 pub use caller::{Away, Caller, NoAnswer};
 pub use drain::Drain;
-pub use pauses::Pauses;
+pub use outrigger_resilience::Pauses;
 pub use scan::{Limit, Row, Scan};
 pub use slots::{LEASE, Slot, Slots};
 pub use streak::Streak;

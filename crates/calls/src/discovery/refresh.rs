@@ -22,6 +22,7 @@
 use super::{Endpoint, FindError, Found, Source};
 use arc_swap::ArcSwap;
 use outrigger_kernel::{Deadline, Mono, TaskHandle, World, within};
+use outrigger_resilience::Pauses;
 use std::{
     fmt,
     sync::{
@@ -187,7 +188,9 @@ impl Discovery {
 
 impl Inner {
     async fn run(&self, changed: impl Fn(&EndpointSet)) {
-        let (mut failures, mut empties) = (0_u32, 0_u32);
+        let mut pauses =
+            Pauses::new(self.settings.retry_min, self.settings.retry_max.max(WAIT_MIN));
+        let mut empties = 0_u32;
         loop {
             self.is_used.store(false, SeqCst);
             let now = self.world.mono();
@@ -203,7 +206,7 @@ impl Inner {
                     self.world.sleep(self.settings.retry_min).await;
                 }
                 Ok(found) => {
-                    failures = 0;
+                    pauses.reset();
                     empties = u32::from(found.endpoints.is_empty());
                     let valid_for = self.valid_for(&found);
                     let expires_at =
@@ -216,9 +219,7 @@ impl Inner {
                     empties = 0;
                     tracing::debug!(source = ?self.source, %error, "endpoints are not known");
                     self.mark_stale(error);
-                    let doubled = self.settings.retry_min.saturating_mul(1 << failures.min(16));
-                    failures = failures.saturating_add(1);
-                    self.back_off(doubled.min(self.settings.retry_max.max(WAIT_MIN))).await;
+                    self.back_off(pauses.fail()).await;
                 }
             }
         }

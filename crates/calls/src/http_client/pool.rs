@@ -13,6 +13,7 @@ use super::{
 use crate::{CallError, Phase, Timeouts};
 use http::HeaderValue;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
+use outrigger_resilience::Pauses;
 use std::{
     collections::VecDeque,
     fmt, io,
@@ -278,8 +279,8 @@ impl Pool {
     }
 
     fn record_connect_failure(&self) {
-        let failures = self.failures.fetch_add(1, Ordering::Relaxed).min(16);
-        let pause = BACKOFF_MIN.saturating_mul(1 << failures).min(BACKOFF_MAX);
+        let failures = self.failures.fetch_add(1, Ordering::Relaxed).saturating_add(1);
+        let pause = Pauses::new(BACKOFF_MIN, BACKOFF_MAX).after(failures);
         self.away_until.store(self.world.mono().plus(pause).0, Ordering::Relaxed);
     }
 

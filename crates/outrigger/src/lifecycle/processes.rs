@@ -15,6 +15,7 @@ use outrigger_command::{
 use outrigger_kernel::{TokioWorld, World};
 use outrigger_node::{Node, Sidecar, logging::NOTICE, settings::catalogue::withheld_variables};
 use outrigger_server::note_restart;
+use outrigger_work::Pauses;
 use std::{
     pin::pin,
     sync::{
@@ -236,7 +237,7 @@ struct Supervisor {
 
 impl Supervisor {
     async fn run(mut self, mut process: Process) {
-        let mut pause = RESTART_MIN;
+        let mut pauses = Pauses::new(RESTART_MIN, RESTART_MAX);
         loop {
             let began = self.world.mono();
             let ending = match self.run_once(&mut process).await {
@@ -250,9 +251,9 @@ impl Supervisor {
                 return self.end(ending, false).await;
             }
             if self.world.mono().since(began) > RECOVERED {
-                pause = RESTART_MIN;
+                pauses.reset();
             }
-            process = match self.restart_process(ending, &mut pause).await {
+            process = match self.restart_process(ending, &mut pauses).await {
                 Some(process) => process,
                 None => return self.end(ending, true).await,
             };
@@ -289,16 +290,16 @@ impl Supervisor {
         }
     }
 
-    async fn restart_process(&mut self, ending: ExitInfo, pause: &mut Duration) -> Option<Process> {
+    async fn restart_process(&mut self, ending: ExitInfo, pauses: &mut Pauses) -> Option<Process> {
         loop {
             let name = self.slot.sidecar.app_id();
+            let pause = pauses.fail();
             tracing::warn!(target: NOTICE, "{name} ended with {ending}; starting it again in {pause:?}");
             note_restart(self.slot.sidecar.host(), format!("it ended with {ending}"));
             tokio::select! {
-                () = self.world.sleep(*pause) => {}
+                () = self.world.sleep(pause) => {}
                 _ = stop_requested(&mut self.stop) => return None,
             }
-            *pause = (*pause * 2).min(RESTART_MAX);
             let (log, world) = (Arc::clone(&self.log), Arc::clone(&self.world) as _);
             match Process::start(&self.command, &withheld_variables(), log, world) {
                 Ok(process) => return Some(process),

@@ -1,7 +1,7 @@
-//! [`Pauses`]: the backoff of the runtime's own retry loops. The retries that users configure are policies of `resilience`.
+//! [`Pauses`]: the backoff of the runtime's own retry loops. The retries that users configure are [policies](crate::Retry).
 
+use crate::Backoff;
 use outrigger_kernel::{BoxFuture, World};
-use outrigger_resilience::Backoff;
 use std::time::Duration;
 
 /// Pauses that double from one failure to the next, up to a limit. A loop names its own as a constant, and works on a copy.
