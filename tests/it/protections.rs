@@ -196,3 +196,24 @@ fn a_configuration_that_is_cut_off_leaves_its_restrictions_in_force() -> Result<
     eventually("the reload", || is_open().then_some(()));
     Ok(())
 }
+
+#[test]
+fn a_component_that_is_cut_off_keeps_its_protections() -> Result<()> {
+    let head = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: bus}\nspec:\n  type: pubsub.in-memory\n  version: v1\n  metadata:";
+    let folder = Folder::new("cut-component")?;
+    let file =
+        folder.write("bus.yaml", &format!("{head} [{{name: protectedTopics, value: pay}}]"))?;
+    let node = Start::sidecar("shop")
+        .flag("--resources-path", &file.with_file_name("").to_string_lossy())
+        .ready()?;
+    let is_open = || {
+        http::send(node.ports.http, "POST", "/v1.0/publish/bus/pay", &[], b"1")
+            .is_ok_and(|it| it.status == 204)
+    };
+    folder.write("bus.yaml", head)?;
+    eventually("the refusal", || node.log().contains("would lose protectedTopics").then_some(()));
+    assert!(!is_open());
+    folder.write("bus.yaml", &format!("{head} []"))?;
+    eventually("the reload", || is_open().then_some(()));
+    Ok(())
+}

@@ -110,6 +110,15 @@ impl Component {
         matches!(kind, Some("bearer" | "cel" | "routerchecker"))
     }
 
+    /// The names of the protective settings that it has.
+    #[must_use]
+    pub fn protections(&self) -> Vec<&'static str> {
+        let declared =
+            crate::protection::declared::entries_of(&self.type_name).map(|setting| setting.path);
+        let scopes = (!self.head.scopes.is_empty()).then_some("scopes");
+        declared.filter(|name| self.entry(name).is_some()).chain(scopes).collect()
+    }
+
     /// The block part of the type: `state` of `state.redis`.
     #[must_use]
     pub fn block(&self) -> &str {
