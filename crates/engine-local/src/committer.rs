@@ -22,7 +22,7 @@ use crate::{
 };
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_keyspace::{
-    CommitError, Committed, Durability, Transaction, Write,
+    CommitError, Committed, Durability, Transaction,
     sequencer::{DUE_KEYS_PER_STEP, Plan, Sequencer},
 };
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -31,6 +31,8 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 const UNWRITTEN_STEPS_MAX: u64 = 1_024;
 /// A layer counts as full when its log is this many times the layer's size limit.
 const LOG_BYTES_PER_LAYER_BYTE: usize = 2;
+/// Layers are smaller by this factor while the disk is nearly full.
+const TIGHT_DISK_DIVISOR: usize = 4;
 /// A layer that is not full after this long is sealed as that of an idle store. Deletes free space only once they are in
 /// the index, and a store that gets heartbeats is never idle.
 const LAYER_AGE_MAX: Duration = Duration::from_secs(30);
@@ -131,7 +133,10 @@ impl Committer {
     /// The fill level of the active layer, in bytes. Repeated overwrites take little memory but a lot of log, all of
     /// which would have to be replayed after a crash.
     fn fullness(&self) -> usize {
-        self.stack.active.bytes().max(self.logged_bytes / LOG_BYTES_PER_LAYER_BYTE)
+        let bytes = self.stack.active.bytes().max(self.logged_bytes / LOG_BYTES_PER_LAYER_BYTE);
+        // Writing whole layers into the index would use up the reserve that a full store needs to be drained.
+        let is_tight = self.headroom.has_less_than(self.layer_bytes_max + self.layer_bytes_bound);
+        if is_tight { bytes * TIGHT_DISK_DIVISOR } else { bytes }
     }
 
     /// Whether the last batch left work that needs a next batch.
@@ -284,7 +289,7 @@ impl Committer {
     /// Whether `transaction` must wait for time to reach `now`. Only duplicates, and deletes that read no expired key,
     /// need not: other writes would use the space that is needed to advance time.
     fn needs_time(&self, transaction: &Transaction, now: Wall) -> bool {
-        let frees = transaction.writes.iter().all(frees);
+        let frees = transaction.frees_space();
         !self.is_duplicate(transaction)
             && (!frees || self.sequencer.depends_on_due_key(transaction, now))
     }
@@ -334,7 +339,7 @@ impl Committer {
         if transaction.writes.is_empty() || self.is_duplicate(transaction) {
             return None;
         }
-        let frees = transaction.writes.iter().all(frees);
+        let frees = transaction.frees_space();
         let refusal = if frees {
             None
         } else {
@@ -395,9 +400,4 @@ impl Committer {
             self.stack.active.fold(&empty_range.0);
         }
     }
-}
-
-/// Whether `write` frees space, that is, is a delete.
-fn frees(write: &Write) -> bool {
-    matches!(write, Write::Delete { .. } | Write::DeleteRange { .. })
 }

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | more than the reserve | every commit |
 //! | more than half of it | commits that make room or lead to it ([`Transaction::makes_room`]): else a full store could not be drained |
-//! | less | nothing but deletes |
+//! | less | nothing but deletes ([`Transaction::frees_space`]) |
 //!
 //! Other processes may fill the disk to the last byte. Then the log determines what can still be written
 //! ([`SpaceBudget`]): its segments are already allocated, and half a segment is reserved for commits that free space.
@@ -15,6 +15,7 @@
 //! The store frees space itself where it can: a committer that finds none releases the retained history of the log
 //! ([`Headroom::release_history`]) and writes the active layer to the index, which releases that layer's log.
 //!
+//! [`Transaction::frees_space`]: outrigger_keyspace::Transaction::frees_space
 //! [`Transaction::makes_room`]: outrigger_keyspace::Transaction::makes_room
 
 use crate::log::SpaceBudget;
@@ -33,6 +34,8 @@ pub(crate) struct Headroom {
     /// The bytes that may be written before the free space is queried again.
     credit_bytes: u64,
     queried_at: Option<Mono>,
+    /// The free space beyond the reserve, at the last query.
+    spare_bytes: u64,
 }
 
 /// The default reserve. A checkpoint writes new files before it removes old ones, so more data needs a larger reserve.
@@ -48,7 +51,15 @@ impl Headroom {
         reserve_bytes: Option<u64>,
         space_budget: Arc<SpaceBudget>,
     ) -> Self {
-        Self { disk, location, reserve_bytes, space_budget, credit_bytes: 0, queried_at: None }
+        Self {
+            disk,
+            location,
+            reserve_bytes,
+            space_budget,
+            credit_bytes: 0,
+            queried_at: None,
+            spare_bytes: u64::MAX,
+        }
     }
 
     /// The reason for rejecting a commit, if the log has no space for `bytes` in addition to the pending frames.
@@ -71,6 +82,11 @@ impl Headroom {
                 self.location.display()
             )
         })
+    }
+
+    /// Whether fewer than `bytes` are free beyond the reserve.
+    pub(crate) fn has_less_than(&self, bytes: usize) -> bool {
+        self.spare_bytes < bytes as u64
     }
 
     /// Releases the log's retained history.
@@ -103,6 +119,7 @@ impl Headroom {
         let free_bytes = room.free_bytes;
         let reserve_bytes = self.reserve_bytes.unwrap_or_else(|| default_reserve(room.total_bytes));
         self.queried_at = Some(now);
+        self.spare_bytes = free_bytes.saturating_sub(reserve_bytes);
         if free_bytes < reserve_bytes.saturating_add(bytes) {
             self.credit_bytes = 0;
             if makes_room && free_bytes >= (reserve_bytes / 2).saturating_add(bytes) {

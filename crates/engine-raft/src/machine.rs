@@ -14,7 +14,7 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_keyspace::{
-    CommitError, Committed, KeyRange, ReadError, Transaction, Value, Write,
+    CommitError, Committed, KeyRange, ReadError, Transaction, Value,
     clock::SteadyClock,
     replica::{CommitIds, ReplicaMap, ReplicaView},
     sequencer::{self, Latest, Plan, Sequencer},
@@ -172,9 +172,7 @@ impl Machine {
 
     /// Why the disks have no room for `transaction`, if so. Deletes are always accepted.
     fn lacks_room(&self, transaction: &Transaction, mono: Mono) -> Option<String> {
-        let frees =
-            |write: &Write| matches!(write, Write::Delete { .. } | Write::DeleteRange { .. });
-        if transaction.writes.iter().all(frees) {
+        if transaction.frees_space() {
             return None;
         }
         if self.are_others_full.load(Ordering::Relaxed) && !transaction.makes_room {

@@ -104,6 +104,28 @@ pub struct Transaction {
     pub durability: Durability,
 }
 
+impl Transaction {
+    /// Whether a store accepts it however little room is left: it only deletes, or it [makes room](Self::makes_room) by deleting a
+    /// range and keeps a small record of that.
+    #[must_use]
+    pub fn frees_space(&self) -> bool {
+        const RECORDS_BYTES_MAX: usize = 8 * 1024;
+        let mut record_bytes = 0;
+        let mut deletes_range = false;
+        for write in &self.writes {
+            match write {
+                Write::Delete { .. } => {}
+                Write::DeleteRange { .. } => deletes_range = true,
+                Write::Put { key, value, .. } if self.makes_room => {
+                    record_bytes += key.len() + value.len()
+                }
+                _ => return false,
+            }
+        }
+        record_bytes == 0 || deletes_range && record_bytes <= RECORDS_BYTES_MAX
+    }
+}
+
 /// A commit's unique id, which makes resending it safe. See [`Transaction::id`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommitId(pub [u8; 16]);
@@ -227,4 +249,25 @@ pub enum CommitError {
     /// The outcome is unknown: the commit may or may not be there after a restart.
     #[error("the outcome of the commit is unknown: {0}")]
     Unknown(String),
+}
+
+#[cfg(test)]
+#[test]
+fn a_record_passes_as_a_delete_only_if_it_is_small_and_comes_with_a_range() {
+    let put =
+        |bytes| Write::Put { key: "k".into(), value: vec![0; bytes].into(), expires_at: None };
+    let delete = || Write::Delete { key: "d".into() };
+    let clear = || Write::DeleteRange { range: KeyRange::prefix(Bytes::from("r")) };
+    for (writes, makes_room, frees) in [
+        (vec![delete(), clear()], false, true),
+        (vec![clear(), put(100)], true, true),
+        (vec![clear(), put(100)], false, false),
+        (vec![clear(), put(100_000)], true, false),
+        (vec![delete(), put(100)], true, false),
+    ] {
+        assert_eq!(
+            Transaction { writes, makes_room, ..Transaction::default() }.frees_space(),
+            frees
+        );
+    }
 }

@@ -60,6 +60,7 @@ impl Slice {
     /// Marks the slice as full and merges its clears.
     pub(super) fn seal(&mut self) {
         self.full = true;
+        self.bytes.shrink_to_fit();
         let clears = self.clears.iter().map(|(_, clear)| clear.clone()).collect();
         self.merged = disjoint(clears);
     }
