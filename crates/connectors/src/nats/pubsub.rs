@@ -128,14 +128,20 @@ impl JetStream {
     }
 
     /// The name of the stream that keeps `topic`.
-    async fn stream(&self, connection: &NatsConnection, topic: &str) -> Result<String, String> {
+    async fn stream(
+        &self,
+        connection: &NatsConnection,
+        topic: &str,
+    ) -> Result<String, ReadFailure> {
         if let Some(name) = &self.stream {
             return Ok(name.clone());
         }
         let found = connection.jetstream.stream_by_subject(topic).await;
         found.map_err(|error| match error.kind() {
-            GetStreamByNameErrorKind::NotFound => no_stream(topic),
-            _ => error_text(&error),
+            GetStreamByNameErrorKind::NotFound => {
+                ReadFailure { why: no_stream(topic), lacks_stream: true }
+            }
+            _ => error_text(&error).into(),
         })
     }
 
@@ -152,12 +158,11 @@ impl JetStream {
         &self,
         (topic, group): (&str, &str),
         began: Wall,
-        why: String,
+        ReadFailure { why, lacks_stream }: ReadFailure,
     ) -> SubscribeError {
         let policy = self.consumer.deliver_policy;
         // `last` asks for an earlier event too, unless there is no stream that could have one.
-        let applies = policy == DeliverPolicy::New
-            || skips_backlog(policy) && why.contains(&no_stream(topic));
+        let applies = policy == DeliverPolicy::New || skips_backlog(policy) && lacks_stream;
         if let (true, Ok(began)) = (applies, from_nanos(i128::from(began.0) * 1_000_000)) {
             self.wanted_since().entry(self.name(topic, group)).or_insert(began);
         }
@@ -170,7 +175,7 @@ impl JetStream {
         connection: &NatsConnection,
         topic: &str,
         group: &str,
-    ) -> Result<(Source, consumer::Info), String> {
+    ) -> Result<(Source, consumer::Info), ReadFailure> {
         let (stream, name) = (self.stream(connection, topic).await?, self.name(topic, group));
         let handle = connection.jetstream.get_stream_no_info(&stream).await;
         let handle = handle.map_err(|error| error_text(&error))?;
@@ -188,13 +193,13 @@ impl JetStream {
             Some(found) if found.config.filter_subject.is_empty() => {
                 return Err(format!(
                     "{which} must have the one filter subject {topic:?}: set that, or choose another durableName"
-                ));
+                ).into());
             }
             Some(found) if found.config.filter_subject != topic => {
                 let reads = &found.config.filter_subject;
                 return Err(format!(
                     "{which} reads the subject {reads:?}: one durableName serves one topic; leave it out to have a consumer for each"
-                ));
+                ).into());
             }
             Some(found) if found.config.deliver_subject.is_some() => {
                 if found.config.ack_policy != AckPolicy::Explicit || found.config.headers_only {
@@ -210,17 +215,17 @@ impl JetStream {
             Some(found) if found.config.ack_policy != AckPolicy::Explicit => {
                 return Err(format!(
                     "{which} does not acknowledge each event by itself: delete it, or choose another durableName"
-                ));
+                ).into());
             }
             Some(found) if found.config.headers_only => {
                 return Err(format!(
                     "{which} delivers headers without payloads: change it, or choose another durableName"
-                ));
+                ).into());
             }
             Some(found) if !found.config.priority_groups.is_empty() => {
                 return Err(format!(
                     "{which} has priority groups, which are not supported: change it, or choose another durableName"
-                ));
+                ).into());
             }
             Some(found) => update(&handle, &found, &self.consumer, &self.server.origin).await?,
         }
@@ -249,7 +254,7 @@ impl JetStream {
         handle: &Stream<()>,
         (stream, name): (&str, &str),
         topic: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReadFailure> {
         let mut config = consumer::Config {
             durable_name: Some(name.to_owned()),
             filter_subject: topic.to_owned(),
@@ -272,10 +277,28 @@ impl JetStream {
             ConsumerCreateStrictErrorKind::JetStream(cause)
                 if cause.error_code() == ErrorCode::STREAM_NOT_FOUND =>
             {
-                format!("there is no stream {stream} (streamName); {}", no_stream(topic))
+                ReadFailure {
+                    why: format!("there is no stream {stream} (streamName); {}", no_stream(topic)),
+                    lacks_stream: true,
+                }
             }
-            _ => format!("the consumer {name} of the stream {stream}: {}", error_text(&error)),
+            _ => {
+                format!("the consumer {name} of the stream {stream}: {}", error_text(&error)).into()
+            }
         })
+    }
+}
+
+/// Why a topic cannot be read.
+struct ReadFailure {
+    why: String,
+    /// Whether no stream keeps the topic.
+    lacks_stream: bool,
+}
+
+impl From<String> for ReadFailure {
+    fn from(why: String) -> Self {
+        Self { why, lacks_stream: false }
     }
 }
 
@@ -333,7 +356,7 @@ impl ExternalBroker for JetStream {
         Box::pin(async move {
             let began = self.context.world.wall();
             let failed = |why| self.note_failure((topic, group), began, why);
-            let connection = self.server.connection().await.map_err(failed)?;
+            let connection = self.server.connection().await.map_err(|why| failed(why.into()))?;
             let mut disconnects = connection.disconnects.clone();
             disconnects.mark_unchanged();
             let (name, permissions) = (self.name(topic, group), connection.permissions.clone());
@@ -344,8 +367,10 @@ impl ExternalBroker for JetStream {
             };
             let source =
                 permissions.guard(publishes_to, self.source(connection, topic, group)).await;
-            let source = source.unwrap_or_else(|violation| Err(violation.to_string()));
-            let (source, info) = source.map_err(|why| failed(self.server.with_origin(&why)))?;
+            let source = source.unwrap_or_else(|violation| Err(violation.to_string().into()));
+            let (source, info) = source.map_err(|it| {
+                failed(ReadFailure { why: self.server.with_origin(&it.why), ..it })
+            })?;
             self.wanted_since().remove(&name);
             let terms = self.terms(connection, &info).await;
             let server = Arc::clone(&self.server);
@@ -388,7 +413,7 @@ impl ExternalBroker for JetStream {
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let connection = self.server.connection().await?;
-            let stream = self.stream(connection, topic).await?;
+            let stream = self.stream(connection, topic).await.map_err(|it| it.why)?;
             let stream = connection
                 .jetstream
                 .get_stream_no_info(stream)
