@@ -113,6 +113,8 @@ pub(crate) struct Shared {
     pub(crate) kept_topics: ArcSwapOption<BTreeSet<String>>,
     /// By app: the groups that end with this process.
     pub(crate) temporary_groups: watch::Sender<BTreeMap<String, String>>,
+    /// By app: the group that its component names.
+    pub(crate) component_groups: Mutex<BTreeMap<String, String>>,
     pub(crate) delayed: Delayed,
     pub(crate) retentions: Retentions,
     claim_checks: Mutex<ClaimChecks>,
@@ -169,6 +171,7 @@ impl Broker {
             known_topics: KnownTopics::default(),
             kept_topics: ArcSwapOption::empty(),
             temporary_groups: watch::Sender::default(),
+            component_groups: Mutex::default(),
             retentions: Retentions::default(),
             claim_checks: Mutex::default(),
             closed: AtomicBool::new(false),

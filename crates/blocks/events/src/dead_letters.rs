@@ -107,7 +107,7 @@ pub enum DeadLetterAction {
 pub struct Moved {
     /// How many were moved or deleted.
     pub moved: usize,
-    /// How many stay because their group no longer exists or, with an external broker, is not served here.
+    /// How many stay because their group no longer exists, was replaced or, with an external broker, is not served here.
     pub stayed: usize,
     /// As in [`DeadLetterPage::next`].
     pub next: Option<String>,
@@ -231,9 +231,26 @@ impl Broker {
         limit: usize,
         action: &DeadLetterAction,
     ) -> Result<Moved, DeadLetterError> {
-        let DeadLetterPage { letters, next } = self.dead_letters(topic, filter, limit).await?;
+        self.settle_dead_letters_to(topic, filter, limit, action, None).await
+    }
+
+    /// The same, but a redrive goes `to_group` if that is given.
+    pub(crate) async fn settle_dead_letters_to(
+        &self,
+        topic: &str,
+        filter: &Filter,
+        limit: usize,
+        action: &DeadLetterAction,
+        to_group: Option<&str>,
+    ) -> Result<Moved, DeadLetterError> {
+        let DeadLetterPage { mut letters, next } =
+            self.dead_letters(topic, filter, limit).await?.redirected(to_group)?;
         let keys = TopicKeys::new(&self.shared.name, topic);
-        let mut done = Moved { next, ..Moved::default() };
+        let listed = letters.len();
+        if to_group.is_none() && *action != DeadLetterAction::Discard {
+            self.leave_out_replaced(&mut letters).await?;
+        }
+        let mut done = Moved { next, stayed: listed - letters.len(), ..Moved::default() };
         let mut rest = &letters[..];
         while !rest.is_empty() {
             let mut bytes = 0;
@@ -252,6 +269,19 @@ impl Broker {
             self.shared.to_sweep.send_if_modified(|topics| topics.insert(topic.into()));
         }
         Ok(done)
+    }
+
+    /// Removes the `letters` of groups that their app has replaced. Nobody would get those.
+    async fn leave_out_replaced(&self, letters: &mut Vec<DeadLetter>) -> Result<(), StoreError> {
+        let groups = BTreeSet::from_iter(
+            letters.iter().map(|it| (it.notes.topic.clone(), it.notes.group.clone())),
+        );
+        for (topic, group) in groups {
+            if self.shared.is_replaced(&topic, &group).await? {
+                letters.retain(|it| it.notes.topic != topic || it.notes.group != group);
+            }
+        }
+        Ok(())
     }
 
     /// Returns how many were moved, and how many stay.
@@ -318,6 +348,17 @@ impl Broker {
         };
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
         Ok(space.transact(deadline, body).await?.0)
+    }
+}
+
+impl DeadLetterPage {
+    /// This page, as if `to_group` had given its dead letters up.
+    pub(crate) fn redirected(mut self, to_group: Option<&str>) -> Result<Self, IllegalName> {
+        if let Some(group) = to_group {
+            check_name("group", group)?;
+            self.letters.iter_mut().for_each(|letter| group.clone_into(&mut letter.notes.group));
+        }
+        Ok(self)
     }
 }
 

@@ -1,8 +1,9 @@
-//! Consumer groups that do not begin at the earliest message, and those that end with their runtime.
+//! Consumer groups that do not begin at the earliest message, that replace another, or that end with their runtime.
 
 use crate::{
     Broker, StoreError,
     broker::Shared,
+    member::{is_answered, read_claim},
     publish, stats,
     sweep::COMMIT_WITHIN,
     tables::{
@@ -13,7 +14,11 @@ use crate::{
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Direction, Level, Record, Stamp, TransactError, Tx, Write};
 use outrigger_work::Scan;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 /// How often temporary groups are checked for the end of their processes, and how long each check waits for a sign of that.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -127,6 +132,13 @@ impl Broker {
         Ok(Some(Cursor { floor, settled: tally.unwrap_or_default().0, ..Cursor::default() }))
     }
 
+    /// Names the group that the component of `app` reads as. If that is new in a topic, it also gets the messages that other groups
+    /// still retry.
+    pub fn set_component_group(&self, app: &str, group: &str) {
+        let mut all = self.shared.component_groups.lock().unwrap_or_else(PoisonError::into_inner);
+        all.insert(app.to_owned(), group.to_owned());
+    }
+
     /// Names the group of `app` if no other process will ever read as it. It is deleted in all topics when this process has ended, or
     /// when `app` names another.
     pub fn set_temporary_group(&self, app: &str, group: Option<&str>) {
@@ -147,7 +159,22 @@ impl Broker {
 }
 
 impl Shared {
-    fn is_temporary(&self, group: &str) -> bool {
+    pub(crate) fn component_group(&self, app: &str) -> Option<String> {
+        self.component_groups.lock().unwrap_or_else(PoisonError::into_inner).get(app).cloned()
+    }
+
+    /// Whether nobody reads as `group` now, and the component of its last app names another group in this process.
+    pub(crate) async fn is_replaced(&self, topic: &str, group: &str) -> Result<bool, StoreError> {
+        let keys = GroupKeys::new(&self.name, topic, group);
+        let Some(claim) = read_claim(&self.space, &keys).await? else { return Ok(false) };
+        let is_renamed = claim.is_of_component
+            && self.component_group(&claim.app).is_some_and(|now| now != group);
+        Ok(is_renamed
+            && self.counters(topic, group).is_none()
+            && !is_answered(&self.space, &keys).await?)
+    }
+
+    pub(crate) fn is_temporary(&self, group: &str) -> bool {
         self.temporary_groups.borrow().values().any(|own| own == group)
     }
 

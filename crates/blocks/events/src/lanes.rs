@@ -10,7 +10,7 @@
 //! A message is released when no message of its lane is in flight and no earlier one is held or blocked. So at most one
 //! delivery has messages of a key, and a failed message blocks only later ones of its key. Held messages stay unsettled
 //! in the log; beyond a byte limit only their positions stay in memory, and they are read again when their turn comes.
-//! Too many of them behind failing ones are spilled (`spilled.rs`).
+//! Too many of them behind failing or slow ones are spilled (`spilled.rs`).
 
 mod spilled;
 
@@ -73,6 +73,8 @@ struct Lane {
     out: usize,
     /// Whether the released message is still queued.
     waits: bool,
+    /// Whether its messages in flight are slow, and parked.
+    is_slow: bool,
     blocked: BTreeSet<Stamp>,
     held: VecDeque<HeldMessage>,
     /// In the order of the log.
@@ -203,6 +205,7 @@ impl Lanes {
         let before = lane.load();
         let was_stalled = lane.is_stalled();
         let result = change(lane);
+        lane.is_slow &= lane.out > 0 && !lane.waits;
         match (was_stalled, lane.is_stalled()) {
             (false, true) => drop(self.stalled.insert(Arc::clone(key))),
             (true, false) => drop(self.stalled.remove(key)),

@@ -38,6 +38,12 @@ pub(crate) fn wake_up(group: &GroupKeys) -> Write {
     of(group, Stamp::default())
 }
 
+/// Wakes up the dispatcher whose claim the same commit ends, and deletes the other notices, which the next one does not need. With
+/// these writes a commit [frees space](outrigger_keyspace::Transaction::frees_space), so a backlog can be skipped on a full disk.
+pub(crate) fn for_ended_claim(group: &GroupKeys) -> [Write; 2] {
+    [Write::DeleteRange { range: KeyRange::prefix(group.notices.clone()) }, wake_up(group)]
+}
+
 /// Reads notices, as they are at `revision` or later.
 pub(crate) async fn read(
     space: Space,

@@ -13,7 +13,8 @@ use crate::{
     skip::remove_parked,
     sweep::COMMIT_WITHIN,
     tables::{
-        Cursor, Group, GroupKeys, Message, STORED_MESSAGES, Tally, TopicKeys, Trim, parse_id,
+        Attempts, Cursor, Group, GroupKeys, Message, STORED_MESSAGES, Tally, TopicKeys, Trim,
+        parse_id,
     },
 };
 use outrigger_kernel::{Deadline, Wall};
@@ -118,10 +119,18 @@ impl Broker {
                 CursorMove::Outdated => {}
             }
         };
-        if *place == Place::End {
+        if *place != Place::Start {
             let all = KeyRange::prefix(of_group.attempts.clone());
+            // Spilled messages may have left the log, so `floor` alone does not tell which of them are before `place`.
+            let is_before = |stamp, parked: &Attempts| match place {
+                Place::Start => false,
+                Place::End => true,
+                Place::Offset(wanted) => offset <= *wanted,
+                Place::Time(from) => parked.not_before_ms < from.0,
+                Place::Event(id) => Some(stamp) < parse_id(id),
+            };
             let skipping = remove_parked(space, &of_group, all, |stamp, parked| {
-                parked.is_spilled() && stamp <= floor
+                parked.is_spilled() && stamp <= floor && is_before(stamp, parked)
             });
             skipping.await.map_err(StoreError::from)?;
         }
@@ -248,14 +257,14 @@ async fn set(
         group.replayed_at_ms = space.world().wall().0.max(group.reads_since().0 + 1);
         if is_anew {
             (group.paused, group.paused_at_ms) = (false, 0);
-            for prefix in [&of_group.attempts, &of_group.parked, &of_group.notices] {
+            for prefix in [&of_group.attempts, &of_group.parked] {
                 tx.write(Write::DeleteRange { range: KeyRange::prefix(prefix.clone()) });
             }
         }
         put(&of_group.group, group.encode_record());
         tx.write(Write::Delete { key: of_group.claim.clone() });
         tx.write(Write::Delete { key: of_group.members.clone() });
-        tx.write(notice::wake_up(of_group));
+        notice::for_ended_claim(of_group).into_iter().for_each(|write| tx.write(write));
         tx.making_room();
         Ok::<_, TransactError<StoreError>>(CursorMove::At(settled))
     };

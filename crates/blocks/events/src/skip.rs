@@ -66,7 +66,7 @@ pub(crate) async fn remove_parked(
     } else {
         writes.push(Write::Delete { key: keys.claim.clone() });
     }
-    writes.push(notice::wake_up(keys));
+    writes.extend(notice::for_ended_claim(keys));
     space.write_making_room(writes).await?;
     Ok(true)
 }

@@ -505,6 +505,9 @@ pub(crate) struct Cursor {
     /// For reports, if any are spilled: the first of those that have failed.
     #[prost(message, repeated, tag = "5")]
     pub(crate) failing: Vec<StoredStamp>,
+    /// Whether the group is new, and has yet to copy the parked messages of others; see `dispatch/inheritance.rs`.
+    #[prost(bool, tag = "6")]
+    pub(crate) inherits: bool,
 }
 
 /// An inclusive range of stamps.
@@ -573,6 +576,9 @@ pub(crate) struct Claim {
     /// The storage name of the app that it does so for; empty if that is not known.
     #[prost(string, tag = "3")]
     pub(crate) app: String,
+    /// Whether the group is the one that the app's component names, rather than that of a trigger or a pull request.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_of_component: bool,
 }
 
 /// The other processes that subscribe at a group's dispatcher, each once for every consumer. The next dispatcher waits for them.

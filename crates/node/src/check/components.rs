@@ -2,7 +2,7 @@
 
 use super::{Files, Group, VARIABLE_NOT_SET};
 use crate::{
-    components::{ENV_SECRETS, encryption, pipelines, sharded},
+    components::{ENV_SECRETS, encryption, pipelines, retention, sharded},
     settings::app::AppSettings,
 };
 use outrigger_command::Environment;
@@ -149,6 +149,9 @@ fn setting_findings(component: &Component, mut values: BTreeMap<String, String>)
     values.retain(|_, value| value != NOT_KNOWN);
     let settings = Settings::new(component, &values);
     issues.extend(settings.topic_scopes().err());
+    if Block::of(&component.type_name) == Some(Block::Pubsub) {
+        issues.extend(retention::issues(&settings, is_external));
+    }
     if sharded::is_sharded(component) && settings.text("shards").is_some() {
         issues.extend(sharded::read_pins(&settings).err());
     }

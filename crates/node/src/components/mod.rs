@@ -17,7 +17,7 @@ mod outbox;
 pub(crate) mod pipelines;
 mod references;
 mod replicated;
-mod retention;
+pub(crate) mod retention;
 pub(super) mod served_externally;
 pub(crate) mod sharded;
 

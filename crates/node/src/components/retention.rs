@@ -25,6 +25,7 @@ impl BrokerChange {
     pub(crate) fn apply(self) {
         self.broker.keep_handled_for(&self.app, self.handled);
         self.broker.keep_dead_letters_for(&self.app, &self.group, self.dead_letters);
+        self.broker.set_component_group(&self.app, &self.group);
         self.broker.set_temporary_group(&self.app, self.is_temporary.then_some(&self.group));
         self.broker.set_claim_check_for(&self.app, self.claim_check);
     }
@@ -84,6 +85,12 @@ impl Builder<'_> {
         }
         Ok(())
     }
+}
+
+/// The mistakes in the settings of retention.
+pub(crate) fn issues(settings: &Settings<'_>, is_external: bool) -> Vec<Issue> {
+    let of_handled = if is_external { None } else { handled_retention(settings).err() };
+    of_handled.into_iter().chain(dead_letter_retention(settings).err()).collect()
 }
 
 fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, Issue> {

@@ -42,6 +42,12 @@ routes! {
         answer: Json<RedrivenDeadLetters>,
         handler: redrive,
     }
+    /// Delivers dead letters to another consumer group of their topic, such as the one that has replaced theirs.
+    RedriveDeadLettersTo: Admin POST ALPHA1 "dead-letters/{pubsub}/{topic}/redrive/{group}" {
+        json: SelectionBody,
+        answer: Json<RedrivenDeadLetters>,
+        handler: redrive_to,
+    }
     /// Deletes dead letters.
     DiscardDeadLetters: Admin POST ALPHA1 "dead-letters/{pubsub}/{topic}/discard" {
         console: Write,
@@ -53,6 +59,14 @@ routes! {
 
 /// The default page size.
 const PAGE: usize = 100;
+
+/// Where dead letters go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Destination<'a> {
+    OwnGroup,
+    Group(&'a str),
+    Nowhere,
+}
 
 impl SelectionBody {
     fn filter(&mut self, world: &dyn World) -> Result<Filter, Fault> {
@@ -108,19 +122,33 @@ async fn redrive(
     x: &Exchange<'_>,
     request: Request<'_, RedriveDeadLetters>,
 ) -> Result<Json<RedrivenDeadLetters>, Fault> {
-    let done = settle(x, request.path()?, request.json_with(parse_selection), true).await?;
-    Ok(Json(RedrivenDeadLetters {
-        redriven: done.moved,
-        without_group: done.stayed,
-        next: done.next,
-    }))
+    let done =
+        settle(x, request.path()?, request.json_with(parse_selection), Destination::OwnGroup)
+            .await?;
+    Ok(redriven(done))
+}
+
+async fn redrive_to(
+    x: &Exchange<'_>,
+    request: Request<'_, RedriveDeadLettersTo>,
+) -> Result<Json<RedrivenDeadLetters>, Fault> {
+    let [pubsub, topic, group] = request.path()?;
+    let done =
+        settle(x, [pubsub, topic], request.json_with(parse_selection), Destination::Group(&group))
+            .await?;
+    Ok(redriven(done))
+}
+
+fn redriven(Moved { moved, stayed, next }: Moved) -> Json<RedrivenDeadLetters> {
+    Json(RedrivenDeadLetters { redriven: moved, without_group: stayed, next })
 }
 
 async fn discard(
     x: &Exchange<'_>,
     request: Request<'_, DiscardDeadLetters>,
 ) -> Result<Json<DiscardedDeadLetters>, Fault> {
-    let done = settle(x, request.path()?, request.json_with(parse_selection), false).await?;
+    let done = settle(x, request.path()?, request.json_with(parse_selection), Destination::Nowhere)
+        .await?;
     Ok(Json(DiscardedDeadLetters {
         discarded: done.moved,
         without_group: done.stayed,
@@ -136,8 +164,10 @@ async fn settle(
     x: &Exchange<'_>,
     [pubsub, topic]: [Cow<'_, str>; 2],
     body: impl Future<Output = Result<SelectionBody, Fault>>,
-    redrive: bool,
+    destination: Destination<'_>,
 ) -> Result<Moved, Fault> {
+    let redrive = destination != Destination::Nowhere;
+    let to_group = if let Destination::Group(group) = destination { Some(group) } else { None };
     let embedded = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
     let mut selection = body.await?;
     let filter = selection.filter(&*x.host.world)?;
@@ -163,7 +193,11 @@ async fn settle(
         DeadLetterAction::Discard
     };
     let limit = selection.limit.unwrap_or(DEAD_LETTERS_MAX);
-    let done = embedded.component.broker.settle_dead_letters(&topic, &filter, limit, &action).await;
+    let done = embedded
+        .component
+        .broker
+        .settle_dead_letters_to(&topic, &filter, limit, &action, to_group)
+        .await;
     let done = done.map_err(|error| fault(&error))?;
     if let ([id], 0, 0) = (&filter.ids[..], done.moved, done.stayed) {
         return Err(not_found(id));

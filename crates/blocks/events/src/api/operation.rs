@@ -259,13 +259,11 @@ impl<'a> Topic<'a> {
             let types = EventTypes::of(std::slice::from_ref(&event));
             let message = self.checked(event, trace, Self::invalid_event).await?;
             let (result, took) = self.append(vec![message], deadline).await;
-            self.observe(&types, trace, took, result.as_ref().err().map(|failure| &failure.fault));
-            metrics::published(
-                &self.host.metrics,
-                &self.component.name,
-                &self.name,
-                result.is_ok(),
+            self.record_one(
+                &types,
+                trace,
                 took,
+                result.as_ref().err().map(|failure| &failure.fault),
             );
             result.map_err(|failure| failure.fault)
         })
@@ -285,16 +283,21 @@ impl<'a> Topic<'a> {
                 self.component.broker.relay(&self.name, &messages, crate::StoredIn::Runtime).await;
             let result = PublishError::of_each(results).map_err(|error| self.not_published(&error));
             let took = self.host.world.mono().since(started);
-            self.observe(&types, trace, took, result.as_ref().err());
-            metrics::published(
-                &self.host.metrics,
-                &self.component.name,
-                &self.name,
-                result.is_ok(),
-                took,
-            );
+            self.record_one(&types, trace, took, result.as_ref().err());
             result
         })
+    }
+
+    /// Records the span and the metrics of a single publish.
+    fn record_one(&self, types: &EventTypes, trace: &Trace, took: Duration, fault: Option<&Fault>) {
+        self.observe(types, trace, took, fault);
+        metrics::published(
+            &self.host.metrics,
+            &self.component.name,
+            &self.name,
+            fault.is_none(),
+            took,
+        );
     }
 
     /// The events of a batch.

@@ -310,11 +310,11 @@ fn late(
         format!("the group {group} of {broker}/{topic} is {} behind", counted(lag.events, "event"));
     let (kind, cause) = match lag.failing.iter().find(|(_, failed)| !failed.key.is_empty()) {
         _ if !has_consumer => {
-            ("no-consumer", "no running app reads as this group; if its consumerID was changed, change that back until it has caught up; if none is meant to, free its events with `outrigger topic replay --end`, and delete it with `outrigger topic delete-group`".to_owned())
+            ("no-consumer", "no running app reads as this group; if none is meant to, free its events with `outrigger topic replay --end`, and delete it with `outrigger topic delete-group`".to_owned())
         }
         Some((id, _)) => (
             "group-lags",
-            format!("the event {id} keeps failing, and later events of its key wait for it"),
+            format!("the event {id} keeps failing, and later events of its key wait until it is handled, or skipped with `outrigger topic skip`"),
         ),
         None => ("group-lags", "its consumers are too slow, hang, are not ready, keep ending their streams, or no longer subscribe".to_owned()),
     };

@@ -3,7 +3,9 @@
 use crate::{
     Moved,
     api::{
-        dead_letters::{DiscardDeadLetters, ListDeadLetters, RedriveDeadLetters},
+        dead_letters::{
+            DiscardDeadLetters, ListDeadLetters, RedriveDeadLetters, RedriveDeadLettersTo,
+        },
         messages::dead_letters::{DeadLetterList, DeadLetterQuery, SelectionBody},
     },
 };
@@ -131,6 +133,9 @@ enum DeadLetterCommand {
         /// Replacement payload, for a single dead letter: JSON, `@file` or `-`.
         #[arg(long, value_name = "JSON")]
         data: Option<String>,
+        /// Deliver them to this consumer group instead, as after a change of `consumerID`.
+        #[arg(long, value_name = "GROUP")]
+        to_group: Option<String>,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -173,13 +178,31 @@ pub(super) async fn run(args: DeadLetterArgs, context: Context) -> Outcome {
                 ListDeadLetters::call(&client, at.path()).query(&query).response().await?;
             output::detail(client_args.output.format(), "id", &response.exact_json(&what)?);
         }
-        DeadLetterCommand::Redrive { at, ids, all, selection, rate, data: given, client_args } => {
+        DeadLetterCommand::Redrive {
+            at,
+            ids,
+            all,
+            selection,
+            rate,
+            data: given,
+            to_group,
+            client_args,
+        } => {
             let data = given.as_deref().map(data).transpose()?;
             let data = data.and_then(|given| to_raw_value(&Json::or_text(&given)).ok());
             let request = SelectionBody { rate, data, ..selection.into_body(ids, all) };
             let redrive = async |client: &Client, request: &SelectionBody| {
-                let done =
-                    RedriveDeadLetters::call(client, at.path()).json(request).send(WHAT).await?;
+                let done = match &to_group {
+                    Some(group) => {
+                        RedriveDeadLettersTo::call(client, [&at.pubsub, &at.topic, group])
+                            .json(request)
+                            .send(WHAT)
+                            .await?
+                    }
+                    None => {
+                        RedriveDeadLetters::call(client, at.path()).json(request).send(WHAT).await?
+                    }
+                };
                 Ok(Moved { moved: done.redriven, stayed: done.without_group, next: done.next })
             };
             apply_to_selection(redrive, "redriven", request, &client_args, &context).await?;
@@ -254,7 +277,7 @@ async fn apply_to_selection(
     let mut text = format!("{moved} {done}");
     if stayed > 0 {
         text.push_str(&format!(
-            "; {stayed} stay: the consumer group that dead-lettered them no longer exists, or this runtime does not serve it"
+            "; {stayed} stay: their consumer group no longer exists, was replaced, or is not served by this runtime; name another with --to-group"
         ));
     }
     output::done(

@@ -168,6 +168,20 @@ impl<M: SourceMessage> Machine<M> {
         self.in_flight.get(&number).map_or(&[], |delivery| &delivery.messages)
     }
 
+    pub(crate) fn messages_of_mut(&mut self, number: u64) -> &mut [M] {
+        self.in_flight.get_mut(&number).map_or(&mut [], |delivery| &mut delivery.messages)
+    }
+
+    /// The number that the next delivery gets.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.next_number
+    }
+
+    /// The messages in flight whose deliveries began before the delivery `number`.
+    pub(crate) fn messages_before(&self, number: u64) -> impl Iterator<Item = &M> {
+        self.in_flight.range(..number).flat_map(|(_, delivery)| &delivery.messages)
+    }
+
     /// The numbers of the deliveries in flight to the consumers that `is_meant` selects.
     pub(crate) fn deliveries_to(&self, is_meant: impl Fn(&Arc<Subscriber>) -> bool) -> Vec<u64> {
         let meant = self.in_flight.iter().filter(|(_, delivery)| is_meant(&delivery.subscriber));

@@ -83,6 +83,9 @@ impl Dispatcher {
     }
 
     pub(super) fn finish(&mut self, number: u64, outcome: Outcome) {
+        if !self.ledger.locate(self.machine.messages_of_mut(number)) {
+            return self.slow.postponed.push((number, outcome));
+        }
         self.runner.forget(number);
         let mut source =
             LogSource::new(&self.start, &mut self.ledger, self.reads_since, self.holds_streams);

@@ -25,17 +25,21 @@
 //! | file | when |
 //! |---|---|
 //! | `start.rs` | once, to claim the group and read its cursor |
+//! | `inheritance.rs` | the group is new, and others have parked messages |
 //! | `adoption.rs` | consumers come from an earlier dispatcher of the group |
 //! | `lease.rs` | there are messages, and no commit has confirmed the claim for some seconds |
 //! | `loading.rs` | a failed message, or one that waited for its key, has to be read again, or spilled |
+//! | `slow.rs` | too many messages wait behind deliveries that do not end |
 //! | `urgent.rs` | the group has a backlog, in which there may be urgent messages |
 //! | `notices.rs` | an administrative operation changed the group |
 
 pub(crate) mod adoption;
 mod deliveries;
+mod inheritance;
 mod lease;
 mod loading;
 mod notices;
+mod slow;
 mod source;
 mod start;
 mod urgent;
@@ -131,6 +135,7 @@ struct Dispatcher {
     loading: Running<Loaded>,
     /// The read of the messages that are being spilled.
     spilling: Running<Loaded>,
+    slow: slow::SlowDeliveries,
     saving: Running<Saved>,
     /// The earliest times of the next batched commit and the next batched load.
     next_commit_at: Mono,
@@ -233,8 +238,9 @@ impl Dispatcher {
         self.answer_challenge();
         self.check_lease();
         self.start_deliveries();
-        self.start_spill();
         self.start_page();
+        self.check_slow_deliveries();
+        self.start_spill();
         let is_behind = self.reading.is_none() && !self.caught_up;
         if is_behind && !self.searched {
             self.start_search();
@@ -277,7 +283,10 @@ impl Dispatcher {
         let commit = self.saving.is_none() && self.ledger.is_dirty(self.full_until.is_none());
         let commit = commit.then_some(self.next_commit_at);
         let load = self.ledger.next_due().and_then(|due| self.load_time(due));
-        [load, batch, self.retry_read_at, room, commit].into_iter().flatten().min()
+        [load, batch, self.retry_read_at, room, commit, self.slow.next_check_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Whether new deliveries must wait: the group is paused or changes its dispatcher, the claim is unconfirmed, commits
@@ -340,8 +349,7 @@ impl Dispatcher {
         self.start.shared.settings.held_max.clamp(1, HELD_MAX)
     }
 
-    /// Whether so many messages failed or wait for their key that no new ones are read. Logs a warning when that
-    /// begins.
+    /// Whether so many messages failed or wait for their key that no new ones are read. Logs when that begins.
     fn has_too_many_waiting(&mut self) -> bool {
         let (failed, max) = (self.ledger.parked(), self.start.shared.settings.parked_max);
         let (held, held_max) = (self.ledger.held(), self.held_max());
@@ -350,10 +358,8 @@ impl Dispatcher {
         let before = std::mem::replace(&mut self.overfull, failed >= max || too_many);
         if self.overfull && !before {
             let (topic, group) = (&self.start.topic, &self.start.group);
-            if too_many && self.ledger.is_spilling() {
-                tracing::debug!(%topic, %group, held, "new messages wait until others are spilled");
-            } else if too_many {
-                tracing::warn!(%topic, %group, held, "new messages are held back: too many are queued behind earlier messages with the same key");
+            if too_many {
+                tracing::debug!(%topic, %group, held, "new messages wait until those behind their keys are handled or spilled");
             } else {
                 tracing::warn!(%topic, %group, failed, "new messages are held back: too many failed messages await a retry");
             }
@@ -430,6 +436,7 @@ impl Dispatcher {
             }
         }
         self.machine.consumers.committed(self.saved);
+        self.finish_postponed();
     }
 
     /// Rolls back the failures in the refused commit: their messages are not settled, and no leaving consumer waits for
@@ -446,8 +453,9 @@ impl Dispatcher {
         counters.consumers.store(self.machine.consumers.len(), Ordering::Relaxed);
         counters.waiting.store(self.ledger.in_memory(), Ordering::Relaxed);
         counters.in_flight.store(self.machine.messages_in_flight(), Ordering::Relaxed);
-        counters.parked.store(self.ledger.parked(), Ordering::Relaxed);
-        counters.spilled.store(self.ledger.spilled(), Ordering::Relaxed);
+        let loaded = self.ledger.parked_without_failure();
+        counters.parked.store(self.ledger.parked() - loaded, Ordering::Relaxed);
+        counters.spilled.store(self.ledger.spilled() + loaded, Ordering::Relaxed);
         counters.settled.store(self.ledger.settled_count, Ordering::Relaxed);
     }
 }

@@ -4,7 +4,10 @@
 //! dispatcher of the same group, in this process or another, writes its own claim, and from then on the commits of the
 //! first are refused: it may deliver a message twice, but never overwrites the progress of the second.
 
-use super::{CHANGES_MAX, COMMIT_WITHIN, Dispatcher, adoption::Adoption, notices};
+use super::{
+    CHANGES_MAX, COMMIT_WITHIN, Dispatcher, adoption::Adoption, inheritance::Heir, notices,
+    slow::SlowDeliveries,
+};
 use crate::{
     broker::Shared,
     delivery::{Command, CommandSender, Machine, Runner},
@@ -16,7 +19,7 @@ use crate::{
     tables::{ATTEMPTS, Claim, Cursor, Group, GroupKeys, Members, TopicKeys, Trim, unpack},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Mono, Wall};
+use outrigger_kernel::{Deadline, Mono};
 use outrigger_keyspace::{
     KeyRange, Level, Record, Stamp, TransactError, Tx, Watch, Write, limits::REVISIONS_SKIPPED,
 };
@@ -45,9 +48,8 @@ pub(crate) async fn run(start: Start, mut inbox: mpsc::UnboundedReceiver<Command
     let group_keys = GroupKeys::new(&start.shared.name, &start.topic, &start.group);
     // Before the first read, so that nothing published after it goes unnoticed.
     let watch = start.shared.space.watch(topic_keys.all());
-    let (own, over) = ((start.shared.own(), &*start.app), start.over.as_ref());
     // Boxed: this future is larger than the dispatcher, and the task would keep that memory for its lifetime.
-    match Box::pin(open(&start.shared, &topic_keys, &group_keys, own, over)).await {
+    match Box::pin(open(&start, &topic_keys, &group_keys)).await {
         Ok(opened) => {
             Dispatcher::new(start, inbox, (topic_keys, group_keys), watch, opened).run().await;
         }
@@ -81,6 +83,8 @@ impl Claimed {
 /// The stored state of a group when its dispatcher starts.
 struct Opened {
     claimed: Claimed,
+    /// The revision of the last commit for the group.
+    seen: u64,
     cursor: Cursor,
     registered: Group,
     members: Members,
@@ -108,7 +112,7 @@ impl Dispatcher {
             inbox,
             topic_keys,
             group_keys,
-            seen: opened.claimed.revision,
+            seen: opened.seen,
             claimed: opened.claimed,
             confirmed_at: Some(mono),
             has_lease: true,
@@ -131,6 +135,7 @@ impl Dispatcher {
             reading: None,
             loading: None,
             spilling: None,
+            slow: SlowDeliveries::default(),
             saving: None,
             next_commit_at: Mono(0),
             next_load_at: Mono(0),
@@ -154,24 +159,23 @@ impl Dispatcher {
 
 /// Registers the group if it is new, claims it, and reads its state.
 ///
-/// Fails if another process holds the claim, unless that is still the claim in `over`, whose owner no longer
+/// Fails if another process holds the claim, unless that is still [`Start::over`], whose owner no longer
 /// dispatches.
-async fn open(
-    shared: &Shared,
-    topic: &TopicKeys,
-    group: &GroupKeys,
-    own: (Option<&str>, &str),
-    over: Option<&Held>,
-) -> Result<Opened, StoreError> {
+async fn open(start: &Start, topic: &TopicKeys, group: &GroupKeys) -> Result<Opened, StoreError> {
+    let shared = &start.shared;
     let space = &shared.space;
-    let now = space.world().wall();
     let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-    let ((cursor, registered, members), committed) = space
-        .transact(deadline, |tx| claim(tx, topic.clone(), group.clone(), now, own, over))
-        .await?;
+    let ((cursor, registered, members), committed) =
+        space.transact(deadline, |tx| claim(tx, start, topic, group)).await?;
+    let claimed = Claimed { key: group.claim.clone(), revision: committed.revision };
+    let mut seen = committed.revision;
+    if cursor.inherits {
+        seen =
+            Heir { start, keys: group, claimed: &claimed, cursor: &cursor }.inherit(topic).await?;
+    }
     let spans = unpack(Stamp::from(cursor.floor), &cursor.runs)?;
     let mut ledger = Ledger::new(group.clone(), &cursor, spans, shared.settings.window_bytes / 4);
-    let snapshot = space.snapshot(Level::AtLeast(committed.revision)).await?;
+    let snapshot = space.snapshot(Level::AtLeast(seen)).await?;
     let holds_streams = snapshot.get(&topic.kept).await?.is_some();
     let mut parked = Scan::new(&*snapshot, &ATTEMPTS, KeyRange::prefix(group.attempts.clone()));
     let mono = space.world().mono();
@@ -180,29 +184,29 @@ async fn open(
         ledger.restore(stamp, &value, mono.plus(notices::remaining_backoff(&value, wall)));
     }
     ledger.resume_spilled(&cursor);
-    let claimed = Claimed { key: group.claim.clone(), revision: committed.revision };
-    Ok(Opened { claimed, cursor, registered, members, ledger, holds_streams })
+    Ok(Opened { claimed, seen, cursor, registered, members, ledger, holds_streams })
 }
 
 async fn claim(
     tx: Tx,
-    topic: TopicKeys,
-    group: GroupKeys,
-    now: Wall,
-    (own, app): (Option<&str>, &str),
-    over: Option<&Held>,
+    start: &Start,
+    topic: &TopicKeys,
+    group: &GroupKeys,
 ) -> Result<(Cursor, Group, Members), TransactError<StoreError>> {
+    let Start { shared, app, over, .. } = start;
+    let own = shared.own();
     // Allowed in a full store, which only consumers can drain.
     tx.making_room();
     let claim = read::<Claim>(&tx, &group.claim).await?;
     if let Some(held) = own.and_then(|own| Held::by_another(claim.as_ref(), own))
-        && over != Some(&held)
+        && over.as_ref() != Some(&held)
     {
         return Err(TransactError::Refused(StoreError::Held(held.owner)));
     }
     let epoch = claim.map_or(0, |claim| claim.epoch);
     let owner = own.unwrap_or_default().to_owned();
-    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner, app: app.to_owned() });
+    let is_of_component = shared.component_group(app).is_some_and(|own| *own == *start.group);
+    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner, app: app.clone(), is_of_component });
     if let Some(registered) = read::<Group>(&tx, &group.group).await?
         && let Some(cursor) = read::<Cursor>(&tx, &group.cursor).await?
     {
@@ -211,11 +215,13 @@ async fn claim(
     // A new group starts at the earliest stored message. Deleted messages count as settled, so that its lag is exact.
     let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
     let (floor, settled) = trim.start();
-    let cursor = Cursor { floor: floor.into(), settled, ..Cursor::default() };
-    let registered = Group { registered_at_ms: now.0, ..Group::default() };
+    // Only the group of a component can be another one's successor.
+    let inherits = settled > 0 && is_of_component && !shared.is_temporary(&start.group);
+    let cursor = Cursor { floor: floor.into(), settled, inherits, ..Cursor::default() };
+    let registered = Group { registered_at_ms: shared.space.world().wall().0, ..Group::default() };
     put(&tx, &group.group, &registered);
     put(&tx, &group.cursor, &cursor);
-    tx.write(publish::exists(&topic));
+    tx.write(publish::exists(topic));
     Ok((cursor, registered, Members::default()))
 }
 

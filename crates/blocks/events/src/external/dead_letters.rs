@@ -217,13 +217,26 @@ impl AnyBroker {
         limit: usize,
         action: &DeadLetterAction,
     ) -> Result<Moved, DeadLetterError> {
+        self.settle_dead_letters_to(topic, filter, limit, action, None).await
+    }
+
+    /// The same, but a redrive goes `to_group` if that is given.
+    pub(crate) async fn settle_dead_letters_to(
+        &self,
+        topic: &str,
+        filter: &Filter,
+        limit: usize,
+        action: &DeadLetterAction,
+        to_group: Option<&str>,
+    ) -> Result<Moved, DeadLetterError> {
         let Some(store) = self.dead_letter_store() else { return Ok(Moved::default()) };
         let (Self::External(external), DeadLetterAction::Redrive { delay, pause, data }) =
             (self, action)
         else {
-            return store.settle_dead_letters(topic, filter, limit, action).await;
+            return store.settle_dead_letters_to(topic, filter, limit, action, to_group).await;
         };
-        let DeadLetterPage { letters, next } = store.dead_letters(topic, filter, limit).await?;
+        let DeadLetterPage { letters, next } =
+            store.dead_letters(topic, filter, limit).await?.redirected(to_group)?;
         let is_served = |one: &DeadLetter| {
             one.notes.cause == REFUSED
                 || external.groups.contains(external.broker.group(&one.notes.group))

@@ -42,6 +42,16 @@ impl Lanes {
         next.is_some_and(|held| held.message.ordinal.is_none())
     }
 
+    /// Whether messages of `key` are held, and cannot be spilled yet.
+    pub(crate) fn holds_unspillable(&self, key: &Key) -> bool {
+        self.lanes.get(key).is_some_and(|lane| !lane.held.is_empty() && !lane.is_stalled())
+    }
+
+    /// Lets the held messages of `key` be spilled, if it has no other messages in flight than so many `parked` ones.
+    pub(crate) fn mark_slow(&mut self, key: &Key, parked: usize) {
+        self.change(key, |lane| lane.is_slow = lane.out == parked);
+    }
+
     pub(crate) fn add_spilled(&mut self, key: &Key, stamp: Stamp, bytes: usize) {
         self.change(key, |lane| lane.add_spilled(stamp, bytes));
     }
@@ -137,9 +147,10 @@ impl Lanes {
 }
 
 impl Lane {
-    /// Whether it holds messages that may wait for long: behind a failed one, or behind those that a failure has left.
+    /// Whether it holds messages that may wait for long: behind a failed, slow or spilled one.
     pub(super) fn is_stalled(&self) -> bool {
-        !self.held.is_empty() && (!self.blocked.is_empty() || !self.spilled.is_empty())
+        !self.held.is_empty()
+            && (self.is_slow || !self.blocked.is_empty() || !self.spilled.is_empty())
     }
 
     pub(super) fn first_spilled(&self) -> Option<Stamp> {

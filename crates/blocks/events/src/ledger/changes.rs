@@ -54,6 +54,8 @@ pub(super) enum Purpose {
     Overtake,
     /// It is parked because it waits for its key.
     Spill,
+    /// It is parked while it is in flight, so that later messages of its key can be spilled.
+    Slow,
 }
 
 /// The size of `writes` as the key space counts it.

@@ -97,12 +97,14 @@ impl Ledger {
         let needs_copy = message.ordinal.is_some() || record.failed == 1;
         let writes = if needs_copy { vec![attempts, copy] } else { vec![attempts] };
         self.spill.is_worth_a_look = true;
+        self.spill.loaded.remove(&message.stamp);
         self.block(&message);
         self.push_heavy(writes, Heavy { message, due, purpose: Purpose::Retry });
     }
 
     fn unpark(&mut self, stamp: Stamp) -> Vec<Write> {
         self.parked.remove(&stamp);
+        self.spill.loaded.remove(&stamp);
         self.keys.unpark(stamp).into()
     }
 
@@ -185,6 +187,7 @@ impl Ledger {
             match heavy.purpose {
                 Purpose::Overtake => self.stays_in_log(heavy.message.stamp),
                 Purpose::Spill => self.spill_refused(heavy.message),
+                Purpose::Slow => self.slow_refused(heavy.message.stamp),
                 Purpose::Retry | Purpose::GiveUp => self.defer(heavy.message, heavy.due),
             }
         }
@@ -238,6 +241,7 @@ impl Ledger {
             Purpose::Retry => drop(self.parked_until.insert((due, message.stamp))),
             Purpose::Overtake => self.overtook(message),
             Purpose::Spill => self.spill_committed(&message),
+            Purpose::Slow => self.slow_committed(message),
             Purpose::GiveUp => {}
         }
     }

@@ -1,4 +1,4 @@
-//! Spilling: when too many messages wait behind failing ones, they are parked too, so that the log can be read past them.
+//! Spilling: when too many messages wait behind failing or slow ones, they are parked too, so that the log can be read past them.
 //!
 //! ```text
 //!   held in its lane --read again--> copied and settled in the log, one commit --> only its stamp is in memory
@@ -7,6 +7,9 @@
 //! ```
 //!
 //! A spilled message is stored as a failed one that has had no attempt. So a dispatcher of any release delivers it in order.
+//!
+//! A new dispatcher begins with the parked messages. So all earlier messages of a key must be parked before one is spilled. A failed
+//! message is; a slow one is parked for this purpose, while it is in flight.
 
 use super::{
     Ledger, Parked, Pending,
@@ -19,6 +22,7 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Record, Stamp};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Once messages are spilled, more follow from this part of the limit on. Every held message makes the cursor longer.
 const EARLY_SPILL_DIVISOR: usize = 32;
@@ -36,12 +40,21 @@ pub(super) struct Spill {
     reading: Vec<(Pending, usize)>,
     /// How many wait for their commit.
     committing: usize,
+    /// The messages in flight whose copies wait for their commit.
+    copying: BTreeSet<Stamp>,
+    /// The parked messages in memory that have not failed: loaded spilled ones, and slow ones.
+    pub(super) loaded: BTreeSet<Stamp>,
 }
 
 impl Ledger {
     /// How many messages are spilled.
     pub(crate) fn spilled(&self) -> usize {
         self.lanes.as_ref().map_or(0, Lanes::spilled)
+    }
+
+    /// How many of the [parked](Ledger::parked) messages have not failed, but were spilled or slow.
+    pub(crate) fn parked_without_failure(&self) -> usize {
+        self.spill.loaded.len()
     }
 
     pub(crate) fn is_spilling(&self) -> bool {
@@ -55,11 +68,14 @@ impl Ledger {
         } else {
             held_max
         };
-        if !self.spill.is_worth_a_look || self.is_spilling() || self.held() < limit.max(1) {
+        // A deferred message has failed, and is not parked.
+        let must_wait = self.is_spilling() || self.deferred.0 > 0;
+        if !self.spill.is_worth_a_look || must_wait || self.held() < limit.max(1) {
             return Vec::new();
         }
         for stamp in self.lanes().unload() {
             self.parked.remove(&stamp);
+            self.spill.loaded.remove(&stamp);
         }
         self.spill.reading = self.lanes().take_for_spill();
         self.spill.is_worth_a_look = !self.spill.reading.is_empty();
@@ -76,17 +92,67 @@ impl Ledger {
             };
             // One that is no longer stored becomes an empty message, which is skipped in its turn.
             message.value = value.unwrap_or_default();
-            let stored = Message::decode_record(message.value.clone()).unwrap_or_default();
-            let record = Attempts {
-                not_before_ms: stored.published_at_ms,
-                message_bytes: message.value.len() as u64,
-                key: message.key.as_deref().unwrap_or_default().to_owned(),
-                ..Attempts::default()
-            };
-            let writes = self.keys.park(message.stamp, &record, message.value.clone()).into();
             self.spill.committing += 1;
-            self.push_heavy(writes, Heavy { message, due: Mono(0), purpose: Purpose::Spill });
+            self.queue_copy(message, Purpose::Spill);
         }
+    }
+
+    fn queue_copy(&mut self, message: Pending, purpose: Purpose) {
+        let stored = Message::decode_record(message.value.clone()).unwrap_or_default();
+        let record = Attempts {
+            not_before_ms: stored.published_at_ms,
+            message_bytes: message.value.len() as u64,
+            key: message.key.as_deref().unwrap_or_default().to_owned(),
+            ..Attempts::default()
+        };
+        let writes = self.keys.park(message.stamp, &record, message.value.clone()).into();
+        self.push_heavy(writes, Heavy { message, due: Mono(0), purpose });
+    }
+
+    /// Parks those of the `slow` messages in flight that others wait for. Once that is committed, a second call lets the others be
+    /// spilled.
+    pub(crate) fn park_slow<'a>(&mut self, slow: impl Iterator<Item = &'a Pending>) {
+        let mut parked = BTreeMap::<&Key, usize>::new();
+        for message in slow {
+            let Some(key) = &message.key else { continue };
+            if message.deferred.is_some() || !self.lanes().holds_unspillable(key) {
+                continue;
+            }
+            if message.ordinal.is_none() || self.spill.loaded.contains(&message.stamp) {
+                *parked.entry(key).or_default() += 1;
+            } else if self.spill.copying.insert(message.stamp) {
+                self.queue_copy(message.clone(), Purpose::Slow);
+            }
+        }
+        for (key, count) in parked {
+            self.lanes().mark_slow(key, count);
+            self.spill.is_worth_a_look = true;
+        }
+    }
+
+    /// Notes in `messages`, whose delivery has ended, which of them were parked meanwhile. Returns `false` if that is not known
+    /// until the end of a commit.
+    pub(crate) fn locate(&self, messages: &mut [Pending]) -> bool {
+        for message in &mut *messages {
+            if self.spill.loaded.contains(&message.stamp) {
+                message.ordinal = None;
+            }
+        }
+        !messages.iter().any(|message| self.spill.copying.contains(&message.stamp))
+    }
+
+    pub(super) fn slow_committed(&mut self, message: Pending) {
+        self.spill.copying.remove(&message.stamp);
+        self.add_loaded(message.stamp, message.value.len(), message.key);
+    }
+
+    pub(super) fn slow_refused(&mut self, stamp: Stamp) {
+        self.spill.copying.remove(&stamp);
+    }
+
+    fn add_loaded(&mut self, stamp: Stamp, bytes: usize, key: Option<Key>) {
+        self.parked.insert(stamp, Parked { failed: 0, first_failed_ms: 0, bytes, key });
+        self.spill.loaded.insert(stamp);
     }
 
     /// Forgets all but the stamp of a message whose copy was committed.
@@ -119,10 +185,7 @@ impl Ledger {
                 self.follow(turn);
                 continue;
             }
-            self.parked.insert(
-                stamp,
-                Parked { failed: 0, first_failed_ms: 0, bytes, key: Some(key.clone()) },
-            );
+            self.add_loaded(stamp, bytes, Some(key.clone()));
             self.parked_until.insert((Mono(0), stamp));
         }
         self.cursor_dirty = true;

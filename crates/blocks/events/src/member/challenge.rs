@@ -29,7 +29,8 @@ pub(super) async fn challenge(space: &Space, group: &GroupKeys, reason: &str) ->
     }
 }
 
-async fn is_answered(space: &Space, group: &GroupKeys) -> Result<bool, StoreError> {
+/// Challenges the dispatcher of `group`, and returns whether there is one that answers.
+pub(crate) async fn is_answered(space: &Space, group: &GroupKeys) -> Result<bool, StoreError> {
     let (key, world) = (group.notices.clone(), &**space.world());
     let mut changes = space.watch(KeyRange::prefix(group.cursor.clone()));
     let put = Write::Put { key: key.clone(), value: Bytes::new(), expires_at: None };

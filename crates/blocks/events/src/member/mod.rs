@@ -27,6 +27,7 @@ mod tests;
 mod unsettled;
 mod wire;
 
+pub(crate) use challenge::is_answered;
 pub use host::serve_member;
 pub(crate) use join::{Refused, join};
 pub(crate) use membership::subscribe;

@@ -141,7 +141,9 @@ impl FlakyConsumer {
     }
 
     async fn judge(&self, delivery: &Delivery) -> Verdict {
-        self.world.sleep(Duration::from_millis(self.world.random() % 50)).await;
+        // Some are so slow that they are parked in flight.
+        let millis_max = if self.world.random().is_multiple_of(20) { 4_000 } else { 50 };
+        self.world.sleep(Duration::from_millis(self.world.random() % millis_max)).await;
         match self.world.random() % 10 {
             0..2 => Verdict::retry("this time not"),
             2 => Verdict::drop("unwanted"),

@@ -152,3 +152,33 @@ async fn a_dead_letter_is_in_one_place() {
         assert_eq!(dead.letters.len() as u64 + lag, 3, "after {steps} steps");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_dead_letters_of_a_replaced_group_go_only_to_a_group_that_is_named() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    broker.set_component_group("", "g");
+    let old =
+        subscribe(&broker, with_dead_letters(), &Recorder::new(&setup, |_| Verdict::drop("no")))
+            .await;
+    setup.publish(&broker, "t", &["a", "b"]).await;
+    setup.pass(LONG).await;
+    old.stop(LONG).await;
+    let all = Filter::default();
+    let redrive = async |group| {
+        broker
+            .settle_dead_letters_to("dead", &all, 1, &AT_ONCE, group)
+            .await
+            .map(|it| (it.moved, it.stayed))
+    };
+    assert_eq!(redrive(None).await, Ok((1, 0)), "the app is only away");
+
+    broker.set_component_group("", "new");
+    let recorder = Recorder::acks(&setup);
+    let _new = subscribe(&broker, options("t", "new"), &recorder).await;
+    assert_eq!(redrive(None).await, Ok((0, 1)));
+    assert_eq!(redrive(Some("missing")).await, Ok((0, 1)));
+    assert_eq!(redrive(Some("new")).await, Ok((1, 0)));
+    setup.pass(LONG).await;
+    assert_eq!(recorder.texts(), ["a", "b"]);
+}

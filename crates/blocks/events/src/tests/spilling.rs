@@ -4,7 +4,8 @@ use super::{Recorder, Setup, message, numbers, options, subscribe};
 use crate::{
     Broker, Handling, NewMessage, Place, SubscribeOptions, SubscriptionHandle, Verdict, message_id,
 };
-use outrigger_kernel::Deadline;
+use futures_util::FutureExt;
+use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::Stamp;
 use std::{sync::Arc, time::Duration};
 
@@ -27,6 +28,13 @@ struct Stalled {
 
 impl Stalled {
     async fn new() -> Self {
+        let (stalled, recorder) = Self::by(Duration::ZERO, Verdict::retry("no")).await;
+        assert_eq!(*recorder.acked.lock().unwrap(), ["other"]);
+        stalled
+    }
+
+    /// The first message gets `verdict` after this `time`.
+    async fn by(time: Duration, verdict: Verdict) -> (Self, Arc<Recorder>) {
         let mut setup = Setup::new();
         setup.settings.window_messages = 4;
         setup.settings.held_max = 10;
@@ -34,13 +42,18 @@ impl Stalled {
         let keyed = |text: &String| NewMessage { key: "k".to_owned(), ..message(text) };
         let all = numbers(BACKLOG).iter().map(keyed).chain([message("other")]).collect();
         let stamps = broker.publish("t", all, setup.soon()).await.unwrap();
-        let recorder = Recorder::new(&setup, |seen| {
-            if seen.text == "0" { Verdict::retry("no") } else { Verdict::Ack }
+        let world = Arc::clone(&setup.world);
+        let recorder = Recorder::slow(&setup, move |seen| {
+            let (time, verdict) = if seen.text == "0" {
+                (time, verdict.clone())
+            } else {
+                (Duration::ZERO, Verdict::Ack)
+            };
+            Box::pin(world.sleep(time).map(|()| verdict))
         });
         let handle = subscribe(&broker, for_ever(), &recorder).await;
         setup.pass(WHILE).await;
-        assert_eq!(*recorder.acked.lock().unwrap(), ["other"]);
-        Self { setup, broker, stamps, handle }
+        (Self { setup, broker, stamps, handle }, recorder)
     }
 
     /// What a consumer gets that succeeds, after a crash.
@@ -82,7 +95,11 @@ async fn an_operator_skips_only_the_failing_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replay_skips_the_backlog_only_at_the_end() {
+async fn a_replay_skips_the_backlog_before_its_place() {
+    let stalled = Stalled::new().await;
+    let place = Place::Event(message_id(stalled.stamps[50]));
+    stalled.broker.replay("t", "g", &place).await.unwrap();
+    assert_eq!(stalled.rest().await[..3], ["0", "50", "51"]);
     for (place, count) in [(Place::End, 1), (Place::Start, BACKLOG)] {
         let stalled = Stalled::new().await;
         stalled.broker.replay("t", "g", &place).await.unwrap();
@@ -95,4 +112,44 @@ async fn erasing_a_key_removes_its_spilled_messages() {
     let stalled = Stalled::new().await;
     stalled.broker.erase_failed("t", "k", stalled.stamps[BACKLOG - 1]).await.unwrap();
     assert_eq!(stalled.rest().await, numbers(BACKLOG)[BACKLOG - 1..]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_group_gets_the_failing_message_and_its_backlog() {
+    let Stalled { setup, broker, handle, .. } = Stalled::new().await;
+    drop(handle);
+    assert!(setup.lag(&broker, "t", "g").await.1 < 20, "most have left the log");
+    broker.set_component_group("", "new");
+    let recorder = Recorder::acks(&setup);
+    for _start in 0..2 {
+        let handle = subscribe(&broker, options("t", "new"), &recorder).await;
+        setup.pass(WHILE).await;
+        handle.stop(WHILE).await;
+    }
+    let mut texts = recorder.texts();
+    texts.retain(|text| text != "other");
+    assert_eq!(texts, numbers(BACKLOG));
+    assert_eq!(setup.lag(&broker, "t", "new").await.0, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_hangs_holds_up_only_its_key_and_stays_first_after_a_crash() {
+    let (stalled, recorder) = Stalled::by(super::LONG, Verdict::Ack).await;
+    assert_eq!(recorder.texts(), ["0", "other"]);
+    let group = stalled.broker.stats().await.unwrap().remove(0).groups.remove(0);
+    assert_eq!((group.lag, group.failed), (BACKLOG as u64, 0));
+    assert_eq!(stalled.rest().await, numbers(BACKLOG));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_message_is_handled_once_whenever_its_verdict_comes() {
+    for millis in [999, 1_000, 1_001, 1_500, 2_000, 2_001, 5_000] {
+        for verdict in [Verdict::Ack, Verdict::drop("no")] {
+            let (stalled, recorder) = Stalled::by(Duration::from_millis(millis), verdict).await;
+            let mut texts = recorder.texts();
+            texts.retain(|text| text != "other");
+            assert_eq!(texts, numbers(BACKLOG), "{millis}");
+            assert_eq!(stalled.rest().await, numbers(0), "{millis}");
+        }
+    }
 }

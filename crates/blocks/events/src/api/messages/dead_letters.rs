@@ -152,7 +152,7 @@ pub struct DeadLetterDetails {
 pub struct RedrivenDeadLetters {
     /// How many dead letters are delivered again.
     pub redriven: usize,
-    /// How many stay, because their consumer group no longer exists.
+    /// How many stay, because their consumer group no longer exists or was replaced.
     pub without_group: usize,
     /// The field `after` for the next request; null if there are no more.
     pub next: Option<String>,
