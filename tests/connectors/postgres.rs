@@ -299,3 +299,19 @@ async fn data_is_shared_with_dapr() {
         assert_eq!(get(&store, "a").await, None);
     }
 }
+
+#[tokio::test]
+async fn statements_have_no_names_behind_a_pooler() {
+    let (_pgbouncer, port) = server().pgbouncer().unwrap();
+    for (port, has_names) in [(port, false), (server().port, true)] {
+        let (database, url) = server().database().unwrap();
+        let url = url.replace(&server().port.to_string(), &port.to_string());
+        let store = opened("v2", &[("connectionString", &url)]).unwrap();
+        get(&store, "a").await;
+        // Each row notes how many named statements the session has that inserts it.
+        let noting = "CREATE FUNCTION named() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM pg_prepared_statements'; ALTER TABLE state ADD named bigint DEFAULT named()";
+        server().sql(&database, noting).unwrap();
+        set(&store, json("a", "1")).await.unwrap();
+        assert_eq!(server().sql(&database, "SELECT named FROM state").unwrap() != "0", has_names);
+    }
+}

@@ -197,6 +197,11 @@ impl PostgresClient {
         self.0.target.prepares
     }
 
+    /// Whether statements are prepared under names. This is known once there is a connection.
+    pub(super) fn names_statements(&self) -> bool {
+        self.prepares() && !self.0.target.hosts.has_pooler.load(Ordering::Relaxed)
+    }
+
     /// The server's address, for messages.
     #[must_use]
     pub fn place(&self) -> &str {
@@ -225,7 +230,7 @@ impl PostgresClient {
     async fn read_once(&self, sql: &Sql, values: Values<'_>) -> Result<Vec<Row>, PostgresFault> {
         let (PostgresClientInner { target, context, .. }, due) = (&*self.0, self.due());
         let object = self.reader(due).await?;
-        let reading = rows(target.prepares, &object, &object.statement_cache, sql, values);
+        let reading = rows(self.names_statements(), &object, &object.statement_cache, sql, values);
         let Ok(result) = within(&*context.world, due, reading).await else {
             // The next read uses another connection.
             *self.shared() = None;

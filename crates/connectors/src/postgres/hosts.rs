@@ -9,7 +9,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -33,6 +33,8 @@ pub(super) struct Hosts {
     /// The one to try first. Where only the primary will do, it is the last one reached: a silent host would delay every
     /// connection.
     first: Arc<AtomicUsize>,
+    /// Whether a connection of the pool has gone through a [pooler](super::pooler).
+    pub(super) has_pooler: Arc<AtomicBool>,
 }
 
 impl Hosts {
@@ -44,7 +46,7 @@ impl Hosts {
                 .map(|at| Ok(driver(&mut of_host(params, at))?.0))
                 .collect::<Result<_, String>>()?,
         };
-        Ok(Self { configs, first: Arc::default() })
+        Ok(Self { configs, first: Arc::default(), has_pooler: Arc::default() })
     }
 
     /// How long it may take to try them all.
@@ -119,7 +121,14 @@ pub(super) struct InTurn(
 impl Connect for InTurn {
     fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
         let Self(hosts, one, world) = self;
-        Box::pin(hosts.connect(&**world, move |config| one.connect(&config)))
+        Box::pin(async move {
+            let (client, task) =
+                hosts.connect(&**world, move |config| one.connect(&config)).await?;
+            if !hosts.has_pooler.load(Relaxed) && !super::pooler::is_direct(&client).await? {
+                hosts.has_pooler.store(true, Relaxed);
+            }
+            Ok((client, task))
+        })
     }
 }
 
@@ -195,7 +204,7 @@ async fn callers_that_give_up_early_get_past_a_silent_host() {
             Config::new().port(port).target_session_attrs(TargetSessionAttrs::ReadWrite).clone()
         })
         .into();
-    let hosts = Hosts { configs, first: Arc::default() };
+    let hosts = Hosts { configs, first: Arc::default(), has_pooler: Arc::default() };
     let connect = |config: Config| async move {
         if config.get_ports() == [1] { std::future::pending().await } else { Ok(()) }
     };

@@ -51,7 +51,7 @@ impl Lease {
 
     /// The types of a statement's parameters. It is not executed.
     pub(super) async fn describe(&mut self, text: &str) -> Result<Vec<Type>, PostgresFault> {
-        let prepares = self.client.prepares();
+        let prepares = self.client.names_statements();
         let describing = self.run(async |object| {
             if prepares {
                 return Ok(object.prepare(text).await?.params().to_vec());
@@ -69,7 +69,7 @@ impl Lease {
         sql: &Sql,
         values: Values<'_>,
     ) -> Result<Vec<Row>, PostgresFault> {
-        let prepares = self.client.prepares();
+        let prepares = self.client.names_statements();
         self.run(async |object| rows(prepares, object, &object.statement_cache, sql, values).await)
             .await
     }
@@ -79,7 +79,7 @@ impl Lease {
         sql: &Sql,
         values: Values<'_>,
     ) -> Result<u64, PostgresFault> {
-        let prepares = self.client.prepares();
+        let prepares = self.client.names_statements();
         self.run(async |object| count(prepares, object, &object.statement_cache, sql, values).await)
             .await
     }
@@ -90,7 +90,7 @@ impl Lease {
         steps: &[(&Sql, Values<'_>)],
         check: impl FnOnce(&[u64]) -> Result<(), T> + Send,
     ) -> Result<Result<(), T>, PostgresFault> {
-        let prepares = self.client.prepares();
+        let prepares = self.client.names_statements();
         self.run(async |object| {
             let cache = Arc::clone(&object.statement_cache);
             let transaction = object.transaction().await?;

@@ -5,6 +5,7 @@
 //! | `target.rs`, `tls.rs` | the settings by which a component names its server |
 //! | `client.rs`, `lease.rs` | a pool of connections, and statements on them |
 //! | `cancel.rs` | the end of statements that time out or are abandoned |
+//! | `pooler.rs` | whether statements may have names |
 //! | `fault.rs` | error messages |
 //! | `state.rs`, `tables.rs` | state stores, in the tables that Dapr makes |
 //! | `configuration.rs` | configuration, in a table of the user's own |
@@ -24,6 +25,7 @@ mod guard;
 mod hosts;
 mod lease;
 mod outbox;
+mod pooler;
 mod server;
 mod state;
 mod tables;

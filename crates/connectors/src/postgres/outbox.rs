@@ -188,7 +188,7 @@ impl Outbox {
         if rows.is_empty() {
             lease.commit("").await?;
             // A proxy that cannot keep prepared statements passes no notifications either.
-            let is_notified = has_lock && self.client.prepares();
+            let is_notified = has_lock && self.client.names_statements();
             return Ok(if is_notified { POLL } else { self.lease_time() / 10 });
         }
         // A batch ends long before the lease could, so a runtime that was paused does not go on with it.
