@@ -15,7 +15,7 @@ use crate::{
     error::{IllegalName, StoreError},
     notice,
     publish::check_name,
-    sweep::COMMIT_WITHIN,
+    sweep::{COMMIT_WITHIN, millis},
     tables::{
         Attempts, GroupKeys, Message, STORED_MESSAGES, TopicKeys, Trim, full_size, id, parse_id,
         stamped,
@@ -325,8 +325,13 @@ impl Broker {
                     };
                     let turn = u32::try_from(before + moved).unwrap_or(u32::MAX);
                     let wait = delay.saturating_add(pause.saturating_mul(turn));
+                    // After a replay or a rename, the group may be retrying the event, and later ones of its key wait for that.
+                    let pending = tx.get_raw(&stamped(&group.attempts, event)).await?;
+                    let pending =
+                        pending.map(|it| Attempts::decode_record(it.bytes)).transpose()?;
+                    let attempts = pending.unwrap_or_else(|| untried(now, wait));
                     letter
-                        .put_back(group, event, data.as_ref(), now, wait)
+                        .put_back(group, event, data.as_ref(), attempts)
                         .for_each(|w| tx.write(w));
                 }
                 tx.write(Write::Put { key, value: Bytes::new(), expires_at: None });
@@ -378,39 +383,33 @@ impl DeadLetter {
         })
     }
 
-    /// The writes that add it to its group's failed messages, with no attempts.
+    /// The writes that add it to its group's failed messages.
     fn put_back(
         &self,
         group: &GroupKeys,
         event: Stamp,
         data: Option<&Bytes>,
-        now: Wall,
-        wait: Duration,
+        mut attempts: Attempts,
     ) -> impl Iterator<Item = Write> {
         let mut message = Message { redriven: true, ..self.stored.clone() };
         if let Some(data) = data {
             (message.data, message.blob) = (data.clone(), None);
         }
         let message = message.encode_record();
-        let attempts = Attempts {
-            failed: 0,
-            not_before_ms: now.plus(wait).0,
-            pause_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
-            reason: String::new(),
-            first_failed_ms: now.0,
-            message_bytes: u64::try_from(message.len()).unwrap_or(u64::MAX),
-            // A redriven message is no longer ordered with the others of its key.
-            key: String::new(),
-        };
-        let put =
-            |prefix, value| Write::Put { key: stamped(prefix, event), value, expires_at: None };
-        let writes = [
-            put(&group.parked, message),
-            put(&group.attempts, attempts.encode_record()),
-            notice::of(group, event),
-        ];
+        attempts.message_bytes = message.len() as u64;
+        let writes = group.park(event, &attempts, message);
         let referrers = referrers(&writes);
-        writes.into_iter().chain(referrers)
+        writes.into_iter().chain([notice::of(group, event)]).chain(referrers)
+    }
+}
+
+/// The attempts of a message that is redriven after this `wait`. They have no key, so that it holds up nothing meanwhile.
+fn untried(now: Wall, wait: Duration) -> Attempts {
+    Attempts {
+        not_before_ms: now.plus(wait).0,
+        pause_ms: millis(wait),
+        first_failed_ms: now.0,
+        ..Attempts::default()
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::{
     Broker, StoreError,
     broker::Shared,
-    member::{is_answered, read_claim},
+    member::is_answered,
     publish, stats,
     sweep::COMMIT_WITHIN,
     tables::{
@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use outrigger_kernel::{Deadline, Wall, within};
-use outrigger_keyspace::{Direction, Level, Record, Stamp, TransactError, Tx, Write};
+use outrigger_keyspace::{Direction, Level, Record, Snapshot, Stamp, TransactError, Tx, Write};
 use outrigger_work::Scan;
 use std::{
     collections::BTreeMap,
@@ -96,8 +96,7 @@ impl Broker {
         for name in names {
             let keys = GroupKeys::new(self.name(), topic, &name);
             // The claim tells the app from one with the same id in another namespace.
-            if let Some(claim) = snapshot.get(&keys.claim).await?
-                && Claim::decode_record(claim.bytes)?.app == app
+            if last_claim(&*snapshot, &keys).await?.is_some_and(|claim| claim.app == app)
                 && let Some(cursor) = snapshot.get(&keys.cursor).await?
             {
                 furthest = furthest.max(Some((Cursor::decode_record(cursor.bytes)?.settled, name)));
@@ -132,8 +131,8 @@ impl Broker {
         Ok(Some(Cursor { floor, settled: tally.unwrap_or_default().0, ..Cursor::default() }))
     }
 
-    /// Names the group that the component of `app` reads as. If that is new in a topic, it also gets the messages that other groups
-    /// still retry.
+    /// Names the group that the component of `app` reads as. If that is new in a topic, it also gets the messages that the app's
+    /// former groups still retry.
     pub fn set_component_group(&self, app: &str, group: &str) {
         let mut all = self.shared.component_groups.lock().unwrap_or_else(PoisonError::into_inner);
         all.insert(app.to_owned(), group.to_owned());
@@ -166,9 +165,13 @@ impl Shared {
     /// Whether nobody reads as `group` now, and the component of its last app names another group in this process.
     pub(crate) async fn is_replaced(&self, topic: &str, group: &str) -> Result<bool, StoreError> {
         let keys = GroupKeys::new(&self.name, topic, group);
-        let Some(claim) = read_claim(&self.space, &keys).await? else { return Ok(false) };
-        let is_renamed = claim.is_of_component
-            && self.component_group(&claim.app).is_some_and(|now| now != group);
+        let Some(claim) =
+            last_claim(&*self.space.snapshot(Level::Linearizable).await?, &keys).await?
+        else {
+            return Ok(false);
+        };
+        let is_renamed =
+            !claim.is_auxiliary && self.component_group(&claim.app).is_some_and(|now| now != group);
         Ok(is_renamed
             && self.counters(topic, group).is_none()
             && !is_answered(&self.space, &keys).await?)
@@ -245,6 +248,15 @@ impl Shared {
             _ => true,
         }
     }
+}
+
+/// The latest claim of a group, which tells whose group it is.
+pub(crate) async fn last_claim(
+    snapshot: &dyn Snapshot,
+    keys: &GroupKeys,
+) -> Result<Option<Claim>, StoreError> {
+    let found = snapshot.get_many(&[keys.claim.clone(), keys.ended_claim.clone()]).await?;
+    Ok(found.into_iter().flatten().next().map(|it| Claim::decode_record(it.bytes)).transpose()?)
 }
 
 /// Looks after temporary groups until it is stopped. While other processes have none, nothing runs.

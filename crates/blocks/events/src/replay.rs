@@ -13,8 +13,8 @@ use crate::{
     skip::remove_parked,
     sweep::COMMIT_WITHIN,
     tables::{
-        Attempts, Cursor, Group, GroupKeys, Message, STORED_MESSAGES, Tally, TopicKeys, Trim,
-        parse_id,
+        ATTEMPTS, Attempts, Cursor, Group, GroupKeys, Message, STORED_MESSAGES, Tally, TopicKeys,
+        Trim, parse_id,
     },
 };
 use outrigger_kernel::{Deadline, Wall};
@@ -100,6 +100,47 @@ impl Broker {
         self.move_group((topic, group), &Place::Start, true).await
     }
 
+    /// Whether `group` has spilled messages that may be before `place`. They have left the log, and have no offsets.
+    pub(crate) async fn has_spilled_before(
+        &self,
+        topic: &str,
+        group: &str,
+        place: &Place,
+    ) -> Result<bool, GroupError> {
+        if matches!(place, Place::Start | Place::End) {
+            return Ok(false);
+        }
+        let Some((first, attempts)) = self.first_parked(topic, group, Attempts::is_spilled).await?
+        else {
+            return Ok(false);
+        };
+        let (_, floor, _) = self.locate(&TopicKeys::new(self.name(), topic), place).await?;
+        // A spilled message has been due since its publish.
+        Ok(first <= floor
+            && !matches!(place, Place::Time(from) if from.0 <= attempts.not_before_ms))
+    }
+
+    /// The first parked message of `group` that `is_meant`.
+    pub(crate) async fn first_parked(
+        &self,
+        topic: &str,
+        group: &str,
+        is_meant: impl Fn(&Attempts) -> bool,
+    ) -> Result<Option<(Stamp, Attempts)>, StoreError> {
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
+        let mut rows = Scan::new(
+            &*snapshot,
+            &ATTEMPTS,
+            KeyRange::prefix(GroupKeys::new(self.name(), topic, group).attempts),
+        );
+        while let Some(row) = rows.next().await? {
+            if is_meant(&row.value) {
+                return Ok(Some((row.key.4, row.value)));
+            }
+        }
+        Ok(None)
+    }
+
     async fn move_group(
         &self,
         (topic, group): (&str, &str),
@@ -113,24 +154,16 @@ impl Broker {
         let of_group = GroupKeys::new(&shared.name, topic, group);
         let (floor, offset) = loop {
             let found = self.locate(&of_topic, place).await?;
-            match set(space, &of_topic, &of_group, found, is_anew).await? {
+            match set(space, &of_topic, &of_group, (place, found), is_anew).await? {
                 CursorMove::At(offset) => break (found.1, offset),
                 CursorMove::NoGroup => return Err(no_group(topic, group)),
                 CursorMove::Outdated => {}
             }
         };
-        if *place != Place::Start {
+        if *place == Place::End {
             let all = KeyRange::prefix(of_group.attempts.clone());
-            // Spilled messages may have left the log, so `floor` alone does not tell which of them are before `place`.
-            let is_before = |stamp, parked: &Attempts| match place {
-                Place::Start => false,
-                Place::End => true,
-                Place::Offset(wanted) => offset <= *wanted,
-                Place::Time(from) => parked.not_before_ms < from.0,
-                Place::Event(id) => Some(stamp) < parse_id(id),
-            };
             let skipping = remove_parked(space, &of_group, all, |stamp, parked| {
-                parked.is_spilled() && stamp <= floor && is_before(stamp, parked)
+                parked.is_spilled() && stamp <= floor
             });
             skipping.await.map_err(StoreError::from)?;
         }
@@ -220,14 +253,15 @@ async fn set(
     space: &Space,
     of_topic: &TopicKeys,
     of_group: &GroupKeys,
-    found: (Trim, Stamp, u64),
+    (place, found): (&Place, (Trim, Stamp, u64)),
     is_anew: bool,
 ) -> Result<CursorMove, StoreError> {
     let (seen, floor, offset) = found;
     // Not in the transaction, which would conflict with every commit of a busy dispatcher.
     let old = space.snapshot(Level::Linearizable).await?.get(&of_group.cursor).await?;
     let old = old.map(|value| Cursor::decode_record(value.bytes)).transpose()?;
-    let old = old.unwrap_or_default().floor;
+    let Cursor { floor: old, inherits, .. } = old.unwrap_or_default();
+    let inherits = inherits && *place != Place::End;
     let body = async |tx: Tx| {
         let Some(registered) = tx.get_raw(&of_group.group).await? else {
             return Ok(CursorMove::NoGroup);
@@ -242,7 +276,7 @@ async fn set(
         // Skip messages that were deleted meanwhile.
         let (gone, count) = trim.start();
         let (floor, settled) = if gone > floor { (gone, count) } else { (floor, offset) };
-        let cursor = Cursor { floor: floor.into(), settled, ..Cursor::default() };
+        let cursor = Cursor { floor: floor.into(), settled, inherits, ..Cursor::default() };
         let put = |key: &bytes::Bytes, value| {
             tx.write(Write::Put { key: key.clone(), value, expires_at: None });
         };
@@ -255,6 +289,7 @@ async fn set(
         }
         // It always grows, so that no delivery from before the replay is adopted.
         group.replayed_at_ms = space.world().wall().0.max(group.reads_since().0 + 1);
+        group.skipped_to = (*place == Place::End).then(|| floor.into());
         if is_anew {
             (group.paused, group.paused_at_ms) = (false, 0);
             for prefix in [&of_group.attempts, &of_group.parked] {
@@ -262,6 +297,9 @@ async fn set(
             }
         }
         put(&of_group.group, group.encode_record());
+        if let Some(claim) = tx.get_raw(&of_group.claim).await? {
+            put(&of_group.ended_claim, claim.bytes);
+        }
         tx.write(Write::Delete { key: of_group.claim.clone() });
         tx.write(Write::Delete { key: of_group.members.clone() });
         notice::for_ended_claim(of_group).into_iter().for_each(|write| tx.write(write));

@@ -199,6 +199,7 @@ pub(crate) async fn forget(shared: &Shared, topic: &str, group: &str) -> Result<
                 tx.write(Write::DeleteRange { range: KeyRange::prefix(prefix.clone()) });
             }
             tx.write(delete(&keys.members));
+            tx.write(delete(&keys.ended_claim));
             tx.write(delete(&keys.cursor));
             tx.write(delete(&keys.group));
         }

@@ -24,6 +24,7 @@
 //! | `0x0212` | broker, topic, partition, group | [`Members`]: the processes that subscribe at the group's dispatcher |
 //! | `0x0213` | broker, topic | [`Topic`]: none of its messages is deleted; see `kept.rs` |
 //! | `0x0214` | broker, group | [`TemporaryGroup`]: the group ends with a process; see `groups.rs` |
+//! | `0x0215` | broker, topic, partition, group | [`Claim`]: the one that the last replay has deleted |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
@@ -65,6 +66,7 @@ pub(crate) const RETENTIONS: Table<(String, String), Retention> = Table::new(0x0
 pub(crate) const KEPT_TOPICS: Table<(String, String), Topic> = Table::new(0x0213);
 pub(crate) const TEMPORARY_GROUPS: Table<(String, String), TemporaryGroup> = Table::new(0x0214);
 
+const ENDED_CLAIMS: Table<(String, String, u32, String), Claim> = Table::new(0x0215);
 const MEMBERS: Table<(String, String, u32, String), Members> = Table::new(0x0212);
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
 
@@ -205,6 +207,7 @@ pub(crate) struct GroupKeys {
     pub(crate) group: Bytes,
     pub(crate) cursor: Bytes,
     pub(crate) claim: Bytes,
+    pub(crate) ended_claim: Bytes,
     pub(crate) members: Bytes,
     pub(crate) attempts: Bytes,
     pub(crate) parked: Bytes,
@@ -219,6 +222,7 @@ impl GroupKeys {
             group: GROUPS.key(&(broker, topic, group)),
             cursor: CURSORS.key(&whole),
             claim: CLAIMS.key(&whole),
+            ended_claim: ENDED_CLAIMS.key(&whole),
             members: MEMBERS.key(&whole),
             attempts: ATTEMPTS.start_with(&whole),
             parked: PARKED.start_with(&whole),
@@ -476,6 +480,9 @@ pub(crate) struct Group {
     /// When it was paused; 0 if it is not, or if that is not known.
     #[prost(uint64, tag = "6")]
     pub(crate) paused_at_ms: u64,
+    /// After a replay to the end: the spilled messages up to this one are skipped, even before they have been deleted.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) skipped_to: Option<StoredStamp>,
 }
 
 impl Group {
@@ -576,9 +583,9 @@ pub(crate) struct Claim {
     /// The storage name of the app that it does so for; empty if that is not known.
     #[prost(string, tag = "3")]
     pub(crate) app: String,
-    /// Whether the group is the one that the app's component names, rather than that of a trigger or a pull request.
+    /// Whether the group is that of a trigger or a pull request, rather than the one that the app's component names.
     #[prost(bool, tag = "4")]
-    pub(crate) is_of_component: bool,
+    pub(crate) is_auxiliary: bool,
 }
 
 /// The other processes that subscribe at a group's dispatcher, each once for every consumer. The next dispatcher waits for them.

@@ -176,6 +176,11 @@ async fn settle(
             "choose dead letters by ids, text, reason, group, from or until, or say all: true",
         ));
     }
+    if to_group.is_some() && filter.group.is_none() && filter.ids.is_empty() {
+        return Err(malformed(
+            "other apps may have dead letters here too: select those for another group by their old group, or by ids",
+        ));
+    }
     let action = if redrive {
         let data = match selection.data.take() {
             Some(data) => Some(edited(x, &embedded, &topic, &filter, &data).await?),

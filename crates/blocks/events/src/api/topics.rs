@@ -3,13 +3,15 @@
 
 use super::{
     messages::topics::{
-        ConsumerGroupPause, ConsumerGroupPosition, PauseBody, ReplayBody, TopicDetails, TopicList,
-        TopicSummary,
+        ConsumerGroupPause, ConsumerGroupPosition, DeleteGroupQuery, PauseBody, ReplayBody,
+        TopicDetails, TopicList, TopicSummary,
     },
     operation::{PubsubComponent, find},
     readers::Readers,
 };
-use crate::{AnyBroker, Broker, GroupError, Place, StoreError, api::codes, survey};
+use crate::{
+    AnyBroker, Broker, GroupError, Place, StoreError, api::codes, survey, tables::Attempts,
+};
 use outrigger_kernel::World;
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
@@ -66,6 +68,7 @@ routes! {
     }
     /// Deletes a consumer group that has no consumer, so that no events are kept for it.
     DeleteConsumerGroup: Admin DELETE ALPHA1 "topics/{pubsub}/{topic}/groups/{group}" {
+        query: DeleteGroupQuery,
         answer: Empty,
         handler: delete_group,
     }
@@ -207,6 +210,16 @@ async fn replay(
     let wanted = request.json_with(|body| parse_object(body, "a valid replay request")).await?;
     let group = wanted.group.clone();
     let place = wanted.place(&*x.host.world)?;
+    if embedded
+        .broker
+        .has_spilled_before(&topic, &group, &place)
+        .await
+        .map_err(|error| fault(&error))?
+    {
+        return Err(malformed(
+            "the long backlog of a failing key may begin before that position, and can only be skipped as a whole: skip the failing event, or replay to the start or the end",
+        ));
+    }
     let replayed = embedded.broker.replay(&topic, &group, &place).await;
     let replayed = replayed.map_err(|error| fault(&error))?;
     tracing::info!(%pubsub, %topic, group, ?place, "an operator moved a group's cursor");
@@ -258,6 +271,23 @@ async fn delete_group(
     if readers.may_have_consumer(found.ok_or_else(missing)?) {
         let why = format!(
             "the group {group} may have a consumer; stop or restart the runtimes that have read as it"
+        );
+        return Err(Fault::new(&codes::GROUP_IN_USE, why));
+    }
+    let is_last = groups.iter().filter(|one| one.topic == topic).count() == 1;
+    // The backlog of a last group stays in the topic, but not its spilled part. Redriven messages have failed before.
+    let is_only_here = |it: &Attempts| {
+        if it.is_spilled() { is_last } else { it.failed == 0 && it.first_failed_ms > 0 }
+    };
+    if request.query().force.get() != Some("true")
+        && broker
+            .first_parked(&topic, &group, is_only_here)
+            .await
+            .map_err(|error| unreadable(&error))?
+            .is_some()
+    {
+        let why = format!(
+            "the group {group} has redriven events or the long backlog of a key, which the topic does not keep: use --force if they are not needed, or if the app has taken them along to a new consumerID"
         );
         return Err(Fault::new(&codes::GROUP_IN_USE, why));
     }

@@ -133,7 +133,7 @@ enum DeadLetterCommand {
         /// Replacement payload, for a single dead letter: JSON, `@file` or `-`.
         #[arg(long, value_name = "JSON")]
         data: Option<String>,
-        /// Deliver them to this consumer group instead, as after a change of `consumerID`.
+        /// Deliver them to this consumer group instead, as after a change of `consumerID`. It needs --group or ids.
         #[arg(long, value_name = "GROUP")]
         to_group: Option<String>,
         #[command(flatten)]
@@ -277,7 +277,7 @@ async fn apply_to_selection(
     let mut text = format!("{moved} {done}");
     if stayed > 0 {
         text.push_str(&format!(
-            "; {stayed} stay: their consumer group no longer exists, was replaced, or is not served by this runtime; name another with --to-group"
+            "; {stayed} stay: the consumer group does not exist, was replaced, or is not served by this runtime; send them to another with --group OLD --to-group NEW"
         ));
     }
     output::done(

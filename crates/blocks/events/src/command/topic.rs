@@ -1,7 +1,7 @@
 //! The subcommands of `outrigger topic` that list topics, show the state of consumer groups and move their cursors.
 
 use crate::api::{
-    messages::topics::{PauseBody, ReplayBody},
+    messages::topics::{DeleteGroupQuery, PauseBody, ReplayBody},
     topics::{
         DeleteConsumerGroup, GetTopic, ListTopics, PauseGroup, ReplayTopic, ResumeGroup, SkipEvent,
     },
@@ -70,6 +70,7 @@ pub enum AdminCommand {
     /// Delete a group that no app reads as any more, with its backlog unless it is the topic's last group.
     ///
     /// A topic without a group keeps its events for seven days. To free their space now, run `topic replay --end` first.
+    #[command(mut_arg("force", |force| force.hide(false)))]
     DeleteGroup(ConsumerGroupArgs),
 }
 
@@ -82,6 +83,9 @@ pub struct ConsumerGroupArgs {
     topic: String,
     /// The group.
     group: String,
+    /// Also if it has redriven events, or the long backlog of a key.
+    #[arg(long, hide = true)]
+    force: bool,
     #[command(flatten)]
     target: TargetArgs,
     #[command(flatten)]
@@ -161,7 +165,7 @@ impl AdminCommand {
 }
 
 async fn skip(args: ConsumerGroupArgs, event: &str, context: &Context) -> Result<(), Failure> {
-    let ConsumerGroupArgs { pubsub, topic, group, target, output } = args;
+    let ConsumerGroupArgs { pubsub, topic, group, target, output, .. } = args;
     let client = target.client(context)?;
     SkipEvent::call(&client, [&pubsub, &topic, &group, event])
         .send(&format!("event {event}"))
@@ -172,9 +176,10 @@ async fn skip(args: ConsumerGroupArgs, event: &str, context: &Context) -> Result
 }
 
 async fn delete_group(args: ConsumerGroupArgs, context: &Context) -> Result<(), Failure> {
-    let ConsumerGroupArgs { pubsub, topic, group, target, output } = args;
+    let ConsumerGroupArgs { pubsub, topic, group, force, target, output } = args;
     let (client, what) = (target.client(context)?, format!("group {group}"));
-    DeleteConsumerGroup::call(&client, [&pubsub, &topic, &group]).send(&what).await?;
+    let query = DeleteGroupQuery { force: force.then_some(true).into() };
+    DeleteConsumerGroup::call(&client, [&pubsub, &topic, &group]).query(&query).send(&what).await?;
     output::done(
         output.format(),
         &format!("{group} is deleted"),
@@ -189,7 +194,7 @@ async fn set_paused(
     paused: bool,
     context: &Context,
 ) -> Result<(), Failure> {
-    let ConsumerGroupArgs { pubsub, topic, group, target, output } = args;
+    let ConsumerGroupArgs { pubsub, topic, group, target, output, .. } = args;
     let (client, what) = (target.client(context)?, format!("group {group}"));
     let (path, request) = ([&*pubsub, &*topic], PauseBody { group: group.clone() });
     let (reply, done) = if paused {

@@ -188,6 +188,12 @@ impl<M: SourceMessage> Machine<M> {
         meant.map(|(number, _)| *number).collect()
     }
 
+    /// When [`Machine::next_delivery`] may find something to do although nothing has happened.
+    pub(crate) fn next_due(&self, ready: ReadyMessages) -> Option<Mono> {
+        let batch = if ready.messages > 0 { self.consumers.batch_due(ready) } else { None };
+        batch.into_iter().chain(self.suspects.wait_ends_at()).min()
+    }
+
     /// Forms a delivery for the consumer whose turn it is. It ends with the message that takes all deliveries to `bytes_max`.
     pub(crate) fn next_delivery(
         &mut self,
@@ -195,6 +201,8 @@ impl<M: SourceMessage> Machine<M> {
         now: Mono,
         bytes_max: usize,
     ) -> Next {
+        self.suspects.end_wait(now);
+        self.release_suspects(source);
         let Some((subscriber, messages_max)) = self.consumers.pick(source.ready(), now) else {
             return Next::Wait;
         };
@@ -217,7 +225,7 @@ impl<M: SourceMessage> Machine<M> {
                     batch.push(delivery);
                     messages.push(message);
                     if is_suspect {
-                        self.suspects.started(self.next_number);
+                        self.suspects.started(self.next_number, now);
                         break;
                     }
                 }

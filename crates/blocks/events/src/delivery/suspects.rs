@@ -2,7 +2,11 @@
 //! redelivered one at a time; other messages continue in parallel.
 
 use super::SourceMessage;
-use std::collections::HashMap;
+use outrigger_kernel::Mono;
+use std::{collections::HashMap, time::Duration};
+
+/// For how long a suspect keeps the others waiting. Its handler may hang.
+const ALONE_FOR: Duration = Duration::from_secs(30);
 
 /// Most suspects that are remembered. One that another member of the group has handled stays until then.
 const REMEMBERED_MAX: usize = 100_000;
@@ -10,8 +14,8 @@ const REMEMBERED_MAX: usize = 100_000;
 pub(super) struct Suspects<M: SourceMessage> {
     /// How often a consumer has crashed while it had each message.
     crashes: HashMap<M::Id, u32>,
-    /// The delivery in flight that has a suspect.
-    in_flight: Option<u64>,
+    /// The delivery in flight that has a suspect, and until when it is the only one.
+    in_flight: Option<(u64, Mono)>,
     /// Suspects that wait for that delivery to end.
     held_back: Vec<M>,
 }
@@ -47,12 +51,22 @@ impl<M: SourceMessage> Suspects<M> {
     }
 
     /// Records that `delivery` has a suspect.
-    pub(super) fn started(&mut self, delivery: u64) {
-        self.in_flight = Some(delivery);
+    pub(super) fn started(&mut self, delivery: u64, now: Mono) {
+        self.in_flight = Some((delivery, now.plus(ALONE_FOR)));
+    }
+
+    /// When those that are held back stop waiting.
+    pub(super) fn wait_ends_at(&self) -> Option<Mono> {
+        if self.held_back.is_empty() { None } else { self.in_flight.map(|(_, until)| until) }
+    }
+
+    /// Stops waiting for a suspect that has had its time.
+    pub(super) fn end_wait(&mut self, now: Mono) {
+        self.in_flight.take_if(|(_, until)| *until <= now);
     }
 
     pub(super) fn ended(&mut self, delivery: u64) {
-        self.in_flight.take_if(|number| *number == delivery);
+        self.in_flight.take_if(|(number, _)| *number == delivery);
     }
 
     /// Holds back a suspect that may not be delivered now.

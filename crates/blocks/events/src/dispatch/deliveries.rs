@@ -83,9 +83,10 @@ impl Dispatcher {
     }
 
     pub(super) fn finish(&mut self, number: u64, outcome: Outcome) {
-        if !self.ledger.locate(self.machine.messages_of_mut(number)) {
+        if self.ledger.is_parking_any(self.machine.messages_of(number)) {
             return self.slow.postponed.push((number, outcome));
         }
+        self.ledger.note_parked(self.machine.messages_of_mut(number));
         self.runner.forget(number);
         let mut source =
             LogSource::new(&self.start, &mut self.ledger, self.reads_since, self.holds_streams);

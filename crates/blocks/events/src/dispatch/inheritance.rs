@@ -1,4 +1,4 @@
-//! Gives a new group the messages that have left the log, but that another group of the topic has not handled.
+//! Gives a new group the messages that have left the log, but that a former group of its app has not handled.
 //!
 //! A parked message exists only in the tables of its group. If an app's group gets another name, nobody reads those any more, and
 //! later messages of the key would be handled without it. So the new group copies them before its first delivery. It takes nothing
@@ -6,13 +6,15 @@
 
 use super::{Claimed, Saved, Start, save};
 use crate::{
+    claim_check::referrers,
+    dead_letter::FIRST_FAILURE,
     error::StoreError,
+    groups::last_claim,
     ledger::Plan,
-    member::read_claim,
     tables::{ATTEMPTS, Attempts, Cursor, GROUPS, GroupKeys, Message, TopicKeys, stamped},
 };
-use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, Stamp, Write};
-use outrigger_work::{Limit, Row, Scan};
+use outrigger_keyspace::{CommitError, KeyRange, Level, Record, Stamp, Write};
+use outrigger_work::{Limit, Scan};
 use std::sync::Arc;
 
 /// The records of attempts that are read for one commit.
@@ -23,6 +25,7 @@ const COMMIT_BYTES: u64 = 1 << 20;
 /// A new group.
 pub(super) struct Heir<'a> {
     pub(super) start: &'a Start,
+    pub(super) topic_keys: &'a TopicKeys,
     pub(super) keys: &'a GroupKeys,
     pub(super) claimed: &'a Claimed,
     pub(super) cursor: &'a Cursor,
@@ -31,19 +34,21 @@ pub(super) struct Heir<'a> {
 impl Heir<'_> {
     /// Copies the messages, and then clears [`Cursor::inherits`]. After a crash, the next dispatcher starts over. Returns the
     /// revision of the last commit.
-    pub(super) async fn inherit(&self, topic_keys: &TopicKeys) -> Result<u64, StoreError> {
-        let Start { shared, topic, group, app, .. } = self.start;
-        let snapshot = shared.space.snapshot(Level::AtLeast(self.claimed.revision)).await?;
-        let groups = Scan::new(&*snapshot, &GROUPS, topic_keys.groups.clone()).rows().await?;
-        drop(snapshot);
-        for (.., other) in groups.iter().map(|row| &row.key).filter(|(.., name)| **name != **group)
-        {
-            let other = GroupKeys::new(&shared.name, topic, other);
-            let is_same_app =
-                read_claim(&shared.space, &other).await?.is_some_and(|claim| claim.app == *app);
-            let mut rest = Some(KeyRange::prefix(other.attempts.clone()));
-            while let Some(range) = rest {
-                rest = self.copy_page(&other, range, is_same_app).await?;
+    pub(super) async fn inherit(&self) -> Result<u64, StoreError> {
+        // One commit may use the reserve of a full store, which this group is perhaps needed to drain.
+        let mut may_use_reserve = true;
+        for former in self.former_groups().await? {
+            let mut rest = KeyRange::prefix(former.attempts.clone());
+            while let Some(mut writes) = self.copy_page(&former, &mut rest).await? {
+                if writes.is_empty() {
+                    continue;
+                }
+                let makes_room = std::mem::take(&mut may_use_reserve);
+                if makes_room {
+                    // `save` adds these only to other plans.
+                    writes.extend(referrers(&writes));
+                }
+                self.commit(Plan { writes, makes_room, ..Plan::default() }).await?;
             }
         }
         let value = Cursor { inherits: false, ..self.cursor.clone() }.encode_record();
@@ -51,62 +56,65 @@ impl Heir<'_> {
         self.commit(Plan { writes, makes_room: true, ..Plan::default() }).await
     }
 
-    /// Copies the first messages in `range` of the attempts of `other`, and returns the rest of the range.
-    async fn copy_page(
-        &self,
-        other: &GroupKeys,
-        range: KeyRange,
-        is_same_app: bool,
-    ) -> Result<Option<KeyRange>, StoreError> {
-        let snapshot =
-            self.start.shared.space.snapshot(Level::AtLeast(self.claimed.revision)).await?;
-        let rows = self.next_page(&*snapshot, range.clone()).await?;
-        let keys = Vec::from_iter(rows.iter().map(|row| stamped(&other.parked, row.key.4)));
-        let mut writes = Vec::new();
-        for (row, stored) in rows.iter().zip(snapshot.get_many(&keys).await?) {
-            let Some(Ok(mut message)) = stored.map(|it| Message::decode_record(it.bytes)) else {
-                continue;
-            };
-            // A redrive is for one app, and may have been edited for it.
-            if message.redriven && !is_same_app {
-                continue;
+    /// The other groups of the topic that the app's component has named.
+    async fn former_groups(&self) -> Result<Vec<GroupKeys>, StoreError> {
+        let Start { shared, topic, group, app, .. } = self.start;
+        let snapshot = shared.space.snapshot(Level::AtLeast(self.claimed.revision)).await?;
+        let mut former = Vec::new();
+        for row in Scan::new(&*snapshot, &GROUPS, self.topic_keys.groups.clone()).rows().await? {
+            let (.., name) = row.key;
+            let keys = GroupKeys::new(&shared.name, topic, &name);
+            let claim = last_claim(&*snapshot, &keys).await?;
+            if *name != **group && claim.is_some_and(|it| it.app == *app && !it.is_auxiliary) {
+                former.push(keys);
             }
-            message.metadata.remove(crate::dead_letter::FIRST_FAILURE);
-            let attempts = Attempts {
-                failed: 0,
-                reason: String::new(),
-                first_failed_ms: 0,
-                ..row.value.clone()
-            };
-            // Only a paced redrive keeps its time.
-            let pause_ms = if row.value.failed == 0 { attempts.pause_ms } else { 0 };
-            writes.extend(self.keys.park(
-                row.key.4,
-                &Attempts { pause_ms, ..attempts },
-                message.encode_record(),
-            ));
         }
-        if !writes.is_empty() {
-            self.commit(Plan { writes, ..Plan::default() }).await?;
-        }
-        Ok(rows.last().map(|last| range.after(&last.stored_key)))
+        Ok(former)
     }
 
-    /// The first attempts of `range` whose messages the new group does not find in the log.
-    async fn next_page(
+    /// Takes the first attempts of `former` off `rest`, and returns the writes that copy their messages; `None` at the end.
+    async fn copy_page(
         &self,
-        snapshot: &dyn Snapshot,
-        range: KeyRange,
-    ) -> Result<Vec<AttemptsRow>, StoreError> {
-        let mut rows = Scan::new(snapshot, &ATTEMPTS, range).limit(PAGE).rows().await?;
-        let floor = Stamp::from(self.cursor.floor);
+        former: &GroupKeys,
+        rest: &mut KeyRange,
+    ) -> Result<Option<Vec<Write>>, StoreError> {
+        let snapshot =
+            self.start.shared.space.snapshot(Level::AtLeast(self.claimed.revision)).await?;
+        let mut rows = Scan::new(&*snapshot, &ATTEMPTS, rest.clone()).limit(PAGE).rows().await?;
         let mut bytes = 0;
         rows.retain(|row| {
             let fits = bytes <= COMMIT_BYTES;
             bytes += row.value.message_bytes;
-            fits && row.key.4 <= floor
+            fits
         });
-        Ok(rows)
+        let Some(last) = rows.last() else { return Ok(None) };
+        *rest = rest.after(&last.stored_key);
+        let keys = |prefix| Vec::from_iter(rows.iter().map(|row| stamped(prefix, row.key.4)));
+        let parked = snapshot.get_many(&keys(&former.parked)).await?;
+        let in_log = snapshot.get_many(&keys(&self.topic_keys.messages)).await?;
+        let mut writes = Vec::new();
+        for ((row, parked), in_log) in rows.into_iter().zip(parked).zip(in_log) {
+            let (.., stamp) = row.key;
+            if in_log.is_some() && stamp > Stamp::from(self.cursor.floor) {
+                continue;
+            }
+            let Some(Ok(mut message)) = parked.map(|it| Message::decode_record(it.bytes)) else {
+                continue;
+            };
+            message.metadata.remove(FIRST_FAILURE);
+            let attempts = match row.value {
+                // A paced redrive keeps its time.
+                untried @ Attempts { failed: 0, .. } => untried,
+                Attempts { key, message_bytes, .. } => Attempts {
+                    key,
+                    message_bytes,
+                    not_before_ms: message.published_at_ms,
+                    ..Attempts::default()
+                },
+            };
+            writes.extend(self.keys.park(stamp, &attempts, message.encode_record()));
+        }
+        Ok(Some(writes))
     }
 
     async fn commit(&self, plan: Plan) -> Result<u64, StoreError> {
@@ -116,11 +124,10 @@ impl Heir<'_> {
             Saved::At(revision) => Ok(revision),
             Saved::Superseded => Err(StoreError::Held("another dispatcher".to_owned())),
             Saved::NoRoom | Saved::TooLarge => {
-                let why = "there is no room to copy the events that other groups still retry";
-                Err(outrigger_keyspace::CommitError::Full(why.to_owned()).into())
+                let why =
+                    "there is no room to copy the events that the app's former group still retries";
+                Err(CommitError::Full(why.to_owned()).into())
             }
         }
     }
 }
-
-type AttemptsRow = Row<(String, String, u32, String, Stamp), Attempts>;

@@ -25,7 +25,7 @@
 //! | file | when |
 //! |---|---|
 //! | `start.rs` | once, to claim the group and read its cursor |
-//! | `inheritance.rs` | the group is new, and others have parked messages |
+//! | `inheritance.rs` | the group is new, and a former one of its app has parked messages |
 //! | `adoption.rs` | consumers come from an earlier dispatcher of the group |
 //! | `lease.rs` | there are messages, and no commit has confirmed the claim for some seconds |
 //! | `loading.rs` | a failed message, or one that waited for its key, has to be read again, or spilled |
@@ -274,11 +274,8 @@ impl Dispatcher {
 
     /// The earliest time at which waiting work can start.
     fn next_timer(&self) -> Option<Mono> {
-        let batch = if self.is_blocked() {
-            None
-        } else {
-            self.machine.consumers.batch_due(self.ledger.ready())
-        };
+        let batch =
+            if self.is_blocked() { None } else { self.machine.next_due(self.ledger.ready()) };
         let room = self.full_until.filter(|_| self.saving.is_none());
         let commit = self.saving.is_none() && self.ledger.is_dirty(self.full_until.is_none());
         let commit = commit.then_some(self.next_commit_at);

@@ -170,8 +170,9 @@ async fn open(start: &Start, topic: &TopicKeys, group: &GroupKeys) -> Result<Ope
     let claimed = Claimed { key: group.claim.clone(), revision: committed.revision };
     let mut seen = committed.revision;
     if cursor.inherits {
-        seen =
-            Heir { start, keys: group, claimed: &claimed, cursor: &cursor }.inherit(topic).await?;
+        seen = Heir { start, topic_keys: topic, keys: group, claimed: &claimed, cursor: &cursor }
+            .inherit()
+            .await?;
     }
     let spans = unpack(Stamp::from(cursor.floor), &cursor.runs)?;
     let mut ledger = Ledger::new(group.clone(), &cursor, spans, shared.settings.window_bytes / 4);
@@ -181,6 +182,9 @@ async fn open(start: &Start, topic: &TopicKeys, group: &GroupKeys) -> Result<Ope
     let mono = space.world().mono();
     let wall = space.world().wall();
     while let Some(Row { key: (.., stamp), value, .. }) = parked.next().await? {
+        if value.is_spilled() && registered.skipped_to.is_some_and(|to| stamp <= to.into()) {
+            continue;
+        }
         ledger.restore(stamp, &value, mono.plus(notices::remaining_backoff(&value, wall)));
     }
     ledger.resume_spilled(&cursor);
@@ -205,8 +209,8 @@ async fn claim(
     }
     let epoch = claim.map_or(0, |claim| claim.epoch);
     let owner = own.unwrap_or_default().to_owned();
-    let is_of_component = shared.component_group(app).is_some_and(|own| *own == *start.group);
-    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner, app: app.clone(), is_of_component });
+    let is_auxiliary = shared.component_group(app).is_none_or(|own| *own != *start.group);
+    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner, app: app.clone(), is_auxiliary });
     if let Some(registered) = read::<Group>(&tx, &group.group).await?
         && let Some(cursor) = read::<Cursor>(&tx, &group.cursor).await?
     {
@@ -216,7 +220,7 @@ async fn claim(
     let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
     let (floor, settled) = trim.start();
     // Only the group of a component can be another one's successor.
-    let inherits = settled > 0 && is_of_component && !shared.is_temporary(&start.group);
+    let inherits = settled > 0 && !is_auxiliary && !shared.is_temporary(&start.group);
     let cursor = Cursor { floor: floor.into(), settled, inherits, ..Cursor::default() };
     let registered = Group { registered_at_ms: shared.space.world().wall().0, ..Group::default() };
     put(&tx, &group.group, &registered);

@@ -63,12 +63,9 @@ impl Lanes {
         let mut count = 0;
         let mut bytes = 0;
         let mut is_wanted = |held: &HeldMessage| {
-            let Pending { stamp, ordinal, deferred, .. } = held.message;
+            let Pending { ordinal, deferred, .. } = held.message;
             let has_room = count < SPILL_MESSAGES_MAX && bytes < SPILL_BYTES_MAX;
-            let is_wanted = has_room
-                && ordinal.is_some()
-                && deferred.is_none()
-                && !reading.contains_key(&stamp);
+            let is_wanted = has_room && ordinal.is_some() && deferred.is_none();
             if is_wanted {
                 count += 1;
                 bytes += held.bytes;
@@ -77,6 +74,10 @@ impl Lanes {
         };
         for key in self.stalled.clone() {
             self.change(&key, |lane| {
+                // Messages that are being read stay in the log, so none may be spilled behind them.
+                if lane.held.iter().any(|held| reading.contains_key(&held.message.stamp)) {
+                    return;
+                }
                 for held in lane.remove_held(&mut is_wanted) {
                     lane.blocked.insert(held.message.stamp);
                     taken.push((held.message, held.bytes));

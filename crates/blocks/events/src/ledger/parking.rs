@@ -97,14 +97,14 @@ impl Ledger {
         let needs_copy = message.ordinal.is_some() || record.failed == 1;
         let writes = if needs_copy { vec![attempts, copy] } else { vec![attempts] };
         self.spill.is_worth_a_look = true;
-        self.spill.loaded.remove(&message.stamp);
+        self.spill.unfailed.remove(&message.stamp);
         self.block(&message);
         self.push_heavy(writes, Heavy { message, due, purpose: Purpose::Retry });
     }
 
     fn unpark(&mut self, stamp: Stamp) -> Vec<Write> {
         self.parked.remove(&stamp);
-        self.spill.loaded.remove(&stamp);
+        self.spill.unfailed.remove(&stamp);
         self.keys.unpark(stamp).into()
     }
 
@@ -152,6 +152,7 @@ impl Ledger {
     /// Adds a loaded message; `value` is `None` if it is no longer stored.
     pub(crate) fn load(&mut self, stamp: Stamp, value: Option<Bytes>, now: Mono) {
         if self.is_in_log(stamp) {
+            self.spill.is_worth_a_look = true;
             let (turn, lost) = self.lanes().fill(stamp, value);
             if let Some((ordinal, message)) = lost.and_then(|lost| Some((lost.ordinal?, lost))) {
                 self.settle_in_log(ordinal, &message);

@@ -43,7 +43,7 @@ pub(super) struct Spill {
     /// The messages in flight whose copies wait for their commit.
     copying: BTreeSet<Stamp>,
     /// The parked messages in memory that have not failed: loaded spilled ones, and slow ones.
-    pub(super) loaded: BTreeSet<Stamp>,
+    pub(super) unfailed: BTreeSet<Stamp>,
 }
 
 impl Ledger {
@@ -54,7 +54,7 @@ impl Ledger {
 
     /// How many of the [parked](Ledger::parked) messages have not failed, but were spilled or slow.
     pub(crate) fn parked_without_failure(&self) -> usize {
-        self.spill.loaded.len()
+        self.spill.unfailed.len()
     }
 
     pub(crate) fn is_spilling(&self) -> bool {
@@ -75,7 +75,7 @@ impl Ledger {
         }
         for stamp in self.lanes().unload() {
             self.parked.remove(&stamp);
-            self.spill.loaded.remove(&stamp);
+            self.spill.unfailed.remove(&stamp);
         }
         self.spill.reading = self.lanes().take_for_spill();
         self.spill.is_worth_a_look = !self.spill.reading.is_empty();
@@ -118,7 +118,7 @@ impl Ledger {
             if message.deferred.is_some() || !self.lanes().holds_unspillable(key) {
                 continue;
             }
-            if message.ordinal.is_none() || self.spill.loaded.contains(&message.stamp) {
+            if message.ordinal.is_none() || self.spill.unfailed.contains(&message.stamp) {
                 *parked.entry(key).or_default() += 1;
             } else if self.spill.copying.insert(message.stamp) {
                 self.queue_copy(message.clone(), Purpose::Slow);
@@ -130,29 +130,30 @@ impl Ledger {
         }
     }
 
-    /// Notes in `messages`, whose delivery has ended, which of them were parked meanwhile. Returns `false` if that is not known
-    /// until the end of a commit.
-    pub(crate) fn locate(&self, messages: &mut [Pending]) -> bool {
-        for message in &mut *messages {
-            if self.spill.loaded.contains(&message.stamp) {
-                message.ordinal = None;
-            }
+    /// Whether one of `messages` is being parked in flight. Its verdict has to wait for that commit.
+    pub(crate) fn is_parking_any(&self, messages: &[Pending]) -> bool {
+        messages.iter().any(|message| self.spill.copying.contains(&message.stamp))
+    }
+
+    /// Notes in `messages` which of them were parked while they were in flight.
+    pub(crate) fn note_parked(&self, messages: &mut [Pending]) {
+        for message in messages.iter_mut().filter(|it| self.spill.unfailed.contains(&it.stamp)) {
+            message.ordinal = None;
         }
-        !messages.iter().any(|message| self.spill.copying.contains(&message.stamp))
     }
 
     pub(super) fn slow_committed(&mut self, message: Pending) {
         self.spill.copying.remove(&message.stamp);
-        self.add_loaded(message.stamp, message.value.len(), message.key);
+        self.add_unfailed(message.stamp, message.value.len(), message.key);
     }
 
     pub(super) fn slow_refused(&mut self, stamp: Stamp) {
         self.spill.copying.remove(&stamp);
     }
 
-    fn add_loaded(&mut self, stamp: Stamp, bytes: usize, key: Option<Key>) {
+    fn add_unfailed(&mut self, stamp: Stamp, bytes: usize, key: Option<Key>) {
         self.parked.insert(stamp, Parked { failed: 0, first_failed_ms: 0, bytes, key });
-        self.spill.loaded.insert(stamp);
+        self.spill.unfailed.insert(stamp);
     }
 
     /// Forgets all but the stamp of a message whose copy was committed.
@@ -185,7 +186,7 @@ impl Ledger {
                 self.follow(turn);
                 continue;
             }
-            self.add_loaded(stamp, bytes, Some(key.clone()));
+            self.add_unfailed(stamp, bytes, Some(key.clone()));
             self.parked_until.insert((Mono(0), stamp));
         }
         self.cursor_dirty = true;

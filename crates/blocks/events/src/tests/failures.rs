@@ -222,3 +222,28 @@ async fn only_the_poison_message_is_dead_lettered() {
     let letters: Vec<_> = letters.iter().map(|l| (&data[..], &*l.notes.cause)).collect();
     assert_eq!(letters, [(&b"3"[..], "crashed")]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_suspect_that_hangs_keeps_the_others_waiting_only_for_a_while() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    setup.publish(&broker, "t", &["a", "b"]).await;
+    let recorder = Recorder::slow(&setup, |seen| {
+        let is_first = seen.attempt == 1;
+        async move {
+            if is_first {
+                Verdict::Crash { reason: "gone".to_owned() }
+            } else {
+                std::future::pending().await
+            }
+        }
+    });
+    let _handle = subscribe(
+        &broker,
+        crate::SubscribeOptions { max_in_flight: 2, ..options("t", "g") },
+        &recorder,
+    )
+    .await;
+    let seen = recorder.count(4).await;
+    assert_eq!(seen[3].at.since(seen[2].at).as_secs(), 30);
+}

@@ -176,6 +176,7 @@ async fn the_dead_letters_of_a_replaced_group_go_only_to_a_group_that_is_named()
     broker.set_component_group("", "new");
     let recorder = Recorder::acks(&setup);
     let _new = subscribe(&broker, options("t", "new"), &recorder).await;
+    broker.replay("t", "g", &crate::Place::End).await.unwrap();
     assert_eq!(redrive(None).await, Ok((0, 1)));
     assert_eq!(redrive(Some("missing")).await, Ok((0, 1)));
     assert_eq!(redrive(Some("new")).await, Ok((1, 0)));

@@ -39,6 +39,7 @@ impl Stalled {
         setup.settings.window_messages = 4;
         setup.settings.held_max = 10;
         let broker = setup.broker();
+        broker.set_component_group("", "g");
         let keyed = |text: &String| NewMessage { key: "k".to_owned(), ..message(text) };
         let all = numbers(BACKLOG).iter().map(keyed).chain([message("other")]).collect();
         let stamps = broker.publish("t", all, setup.soon()).await.unwrap();
@@ -95,11 +96,7 @@ async fn an_operator_skips_only_the_failing_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replay_skips_the_backlog_before_its_place() {
-    let stalled = Stalled::new().await;
-    let place = Place::Event(message_id(stalled.stamps[50]));
-    stalled.broker.replay("t", "g", &place).await.unwrap();
-    assert_eq!(stalled.rest().await[..3], ["0", "50", "51"]);
+async fn a_replay_skips_the_backlog_only_at_the_end() {
     for (place, count) in [(Place::End, 1), (Place::Start, BACKLOG)] {
         let stalled = Stalled::new().await;
         stalled.broker.replay("t", "g", &place).await.unwrap();
@@ -119,6 +116,14 @@ async fn a_renamed_group_gets_the_failing_message_and_its_backlog() {
     let Stalled { setup, broker, handle, .. } = Stalled::new().await;
     drop(handle);
     assert!(setup.lag(&broker, "t", "g").await.1 < 20, "most have left the log");
+    let stranger = Recorder::acks(&setup);
+    broker.set_component_group("other", "its");
+    let _stranger = subscribe(
+        &broker,
+        SubscribeOptions { app: "other".to_owned(), ..options("t", "its") },
+        &stranger,
+    )
+    .await;
     broker.set_component_group("", "new");
     let recorder = Recorder::acks(&setup);
     for _start in 0..2 {
@@ -130,6 +135,7 @@ async fn a_renamed_group_gets_the_failing_message_and_its_backlog() {
     texts.retain(|text| text != "other");
     assert_eq!(texts, numbers(BACKLOG));
     assert_eq!(setup.lag(&broker, "t", "new").await.0, 0);
+    assert!(stranger.texts().len() < 20, "another app inherits nothing");
 }
 
 #[tokio::test(start_paused = true)]
@@ -151,5 +157,17 @@ async fn a_slow_message_is_handled_once_whenever_its_verdict_comes() {
             assert_eq!(texts, numbers(BACKLOG), "{millis}");
             assert_eq!(stalled.rest().await, numbers(0), "{millis}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_place_within_the_backlog_is_recognised() {
+    let stalled = Stalled::new().await;
+    for (place, is_within) in [
+        (Place::Offset(30), true),
+        (Place::Time(outrigger_kernel::Wall(0)), false),
+        (Place::End, false),
+    ] {
+        assert_eq!(stalled.broker.has_spilled_before("t", "g", &place).await, Ok(is_within));
     }
 }

@@ -1,6 +1,7 @@
 //! The requests and responses of topic administration.
 
 use crate::{GroupStats, TopicStats};
+use outrigger_server::http::query::Parameter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -134,4 +135,12 @@ pub struct ConsumerGroupPause {
     pub group: String,
     /// Whether it is paused now.
     pub paused: bool,
+}
+
+outrigger_server::parameters! {
+    /// How a group is deleted.
+    DeleteGroupQuery {
+        /// With `true`, also if it has redriven events, or the long backlog of a key.
+        force: Parameter<bool> = "force",
+    }
 }

@@ -424,7 +424,7 @@ impl Driver {
 
     fn set_timer(&mut self, now: Mono) {
         let ready = self.source.ready();
-        let batch = self.machine.consumers.batch_due(ready).filter(|_| ready.messages > 0);
+        let batch = self.machine.next_due(ready);
         let connect = Some(self.connect_at).filter(|_| self.idle_since.is_none());
         let connect = connect.filter(|_| self.source.reader.is_none() && self.connecting.is_none());
         let rest = self.idle_since.map(|since| since.plus(IDLE_TIMEOUT)).filter(|at| *at > now);
