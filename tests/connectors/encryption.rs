@@ -117,7 +117,9 @@ fn the_state_of_actors_in_a_namespace_is_copied_and_encrypted_anew() -> Result<(
         ]);
         command.arg(node.home.join(folder)).arg("--data-dir").arg(&node.data);
         let done = command.envs(variables).env("NAMESPACE", namespace).output()?;
-        ensure!(String::from_utf8_lossy(&done.stdout).contains("1 of 1"), "{words}: {done:?}");
+        // Within the embedded store, the actors of every namespace keep their keys.
+        let copied = if words.ends_with("embedded:second") { "2 of 2" } else { "1 of 1" };
+        ensure!(String::from_utf8_lossy(&done.stdout).contains(copied), "{words}: {done:?}");
         Ok(())
     };
     let run = |words, folder| run_in("shop-eu", words, folder);

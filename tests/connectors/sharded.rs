@@ -432,3 +432,35 @@ fn the_last_copies_of_keys_that_have_moved_are_not_accepted_away() -> Result<()>
     }
     Ok(())
 }
+
+#[test]
+fn a_lost_shard_fails_only_its_own_keys_and_opens_only_its_own_breaker() -> Result<()> {
+    let mut redis = Redis::start(&[])?;
+    let policy = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {circuitBreakers: {quick: {timeout: 1h, trip: consecutiveFailures > 1}}}, targets: {components: {orders: {outbound: {circuitBreaker: quick}}}}}}";
+    let stores = [
+        component("b", "state.redis", "v1", &[("redisHost", &redis.address())]),
+        policy.to_owned(),
+    ];
+    let node = shop(&stores, &[("shards", "embedded:a, b"), ("pins", "here=embedded:a, lost=b")])
+        .ready()?;
+    assert_eq!(transact(&node, &["here"], "1")?.status, 204);
+    redis.kill();
+    eventually("the open breaker", || {
+        node.get("/v1.0/state/orders/lost").ok()?.text().contains("breaker").then_some(())
+    });
+    assert_eq!(transact(&node, &["here"], "2")?.status, 204);
+    let both = node.post("/v1.0/state/orders/bulk", &json!({"keys": ["lost", "here"]}))?.json();
+    assert!(both[0]["error"].is_string() && both[1]["data"] == 1, "{both}");
+    Ok(())
+}
+
+#[test]
+fn a_hash_of_another_program_stops_a_move() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    redis.cli(&["HSET", "report", "data", "1", "version", "1", "author", "ada"])?;
+    let store = component("a", "state.redis", "v1", &[("redisHost", &redis.address())]);
+    let node = shop(&[store], &[("shards", "a, embedded:b"), ("keyPrefix", "none")]).ready()?;
+    let refusal = node.post(SHARDS, &json!({"action": "add", "shard": "embedded:b"}))?.text();
+    assert!(refusal.contains("has other fields"), "{refusal}");
+    Ok(())
+}

@@ -454,3 +454,33 @@ fn commands_reach_the_actor_in_the_namespace_of_their_environment() -> Result<()
     }
     Ok(())
 }
+
+#[test]
+fn nested_calls_and_decisions_pass_the_concurrency_limit() -> Result<()> {
+    let runtime = Arc::new(OnceLock::new());
+    let port = Arc::clone(&runtime);
+    let app = App::start(move |it| {
+        let call = |path, header| {
+            http::send(*port.wait(), "POST", path, &[header], b"").map_or(500, |it| it.status)
+        };
+        match it.path.as_str() {
+            "/dapr/config" => {
+                Reply::json(&json!({"entities": ["Cart"], "reentrancy": {"enabled": true}}))
+            }
+            "/actors/Cart/1/method/m" => Reply::status(call(
+                "/v1.0/actors/Cart/2/method/m",
+                ("dapr-reentrancy-id", it.header("dapr-reentrancy-id").unwrap_or_default()),
+            )),
+            "/actors/Cart/2/method/m" => Reply::status(call(
+                "/v1.0/invoke/shop/method/commit",
+                ("outrigger-transaction-phase", "commit"),
+            )),
+            _ => Reply::status(200),
+        }
+    })?;
+    let node =
+        Start::sidecar("shop").app_port(app.port).flag("--app-max-concurrency", "1").ready()?;
+    runtime.get_or_init(|| node.ports.http);
+    assert_eq!(node.post("/v1.0/actors/Cart/1/method/m", &json!(1))?.status, 200);
+    Ok(())
+}

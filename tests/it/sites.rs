@@ -497,3 +497,44 @@ fn the_command_lists_more_conflicts_than_a_page_has() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn an_encrypted_store_announces_conflicts_without_their_values() -> Result<()> {
+    let pair = Pair::new()?;
+    let app = App::subscriber("pubsub", &["conflicts"])?;
+    let settings = [
+        ("conflictTopic", "pubsub/conflicts"),
+        ("primaryEncryptionKey", "000102030405060708090a0b0c0d0e0f"),
+    ];
+    save(&pair.us(&settings).ready()?, "cart", json!("milk"))?;
+    let eu = pair.eu(&settings).app_port(app.port).ready()?;
+    save(&eu, "cart", json!("eggs"))?;
+    let _us = pair.us(&settings).ready()?;
+    let conflict = app.wait_for("/on/conflicts", 1)[0]["data"].to_string();
+    assert!(
+        conflict.contains("cart") && !conflict.contains("milk") && !conflict.contains("eggs"),
+        "{conflict}"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_new_site_does_not_call_a_key_absent_that_it_has_yet_to_get() -> Result<()> {
+    let listen = ports::free();
+    let slow =
+        proxy::start(&format!("127.0.0.1:{listen}"), Duration::ZERO, Duration::from_micros(5))?;
+    let eu = site("eu", (ports::free(), &format!("us=127.0.0.1:{slow}")), &[]).ready()?;
+    for number in 0..10 {
+        save(&eu, &format!("k{number}"), json!("x".repeat(50_000)))?;
+    }
+    let us = site("us", (listen, "eu"), &[]).ready()?;
+    wait::within(wait::SOON * 3, "the link", || {
+        (us.get("/v1.0-alpha1/sites/carts").ok()?.json()["peers"][0]["connected"] == true)
+            .then_some(())
+    });
+    let answer = wait::within(wait::SOON * 3, "an answer", || {
+        us.get("/v1.0/state/carts/k9").ok().filter(|it| it.code() != "ERR_SITE_BEHIND")
+    });
+    assert_eq!(answer.status, 200);
+    Ok(())
+}

@@ -19,6 +19,19 @@ pub const UPGRADE: HeaderName = HeaderName::from_static("outrigger-upgrade");
 pub const CALLBACK: HeaderName = HeaderName::from_static("outrigger-callback");
 /// Differs between the rules of a gateway that change a request differently, so that they share no cached response.
 pub const VARIANT: HeaderName = HeaderName::from_static("outrigger-variant");
+/// `prepare`, `commit` or `abort`, in the calls of a transaction's coordinator.
+pub const TRANSACTION_PHASE: &str = "outrigger-transaction-phase";
+
+/// An extension of a request that a running handler has made.
+#[derive(Clone, Copy, Debug)]
+pub struct Nested;
+
+/// Whether the calls that fill an app's concurrency limit may be waiting for this one, which therefore must not wait for them.
+pub(crate) fn is_awaited(head: &http::request::Parts) -> bool {
+    static PHASE: HeaderName = HeaderName::from_static(TRANSACTION_PHASE);
+    head.extensions.get::<Nested>().is_some()
+        || head.headers.get(&PHASE).is_some_and(|it| it == "commit" || it == "abort")
+}
 
 /// An extension of the response to a call with a [`SESSION`]: a hash of the name of the instance that has answered.
 #[derive(Clone, Copy, Debug)]

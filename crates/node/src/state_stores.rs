@@ -2,17 +2,15 @@
 
 use super::{
     Node,
-    components::{self, backend::Backend, encryption::is_key_setting},
+    components::{self, actor_store, backend::Backend, encryption::is_key_setting},
     resources::Loaded,
     sidecar,
 };
 use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_keyspace::Space;
-use outrigger_resources::{Body, spellings::switch, type_catalog::Block};
-use outrigger_state::{
-    AnyStore, Encryption, KEY_SEPARATOR, KeyPrefix, Store, api::StateComponent, counter_of,
-};
+use outrigger_resources::{Body, type_catalog::Block};
+use outrigger_state::{AnyStore, Encryption, KeyPrefix, Store, StoredKey, api::StateComponent};
 
 /// A state store that is open.
 pub struct OpenStateStore {
@@ -38,15 +36,13 @@ impl OpenStateStore {
     }
 }
 
-/// The app whose actor has this key, if it is the key of an actor. Those of counters, inbox ids and shards have several parts too.
+/// The app whose actor has this key, if it is the key of an actor.
 #[must_use]
 pub fn app_of_actor(key: &str) -> Option<&str> {
-    let parts: Vec<_> = key.splitn(4, KEY_SEPARATOR).collect();
-    let [app, actor_type, _, _] = parts[..] else { return None };
-    let is_other = app.is_empty()
-        || counter_of(key).is_some()
-        || [app, actor_type].iter().any(|it| it.starts_with("inbox:"));
-    (!is_other).then_some(app)
+    match StoredKey::parse(key) {
+        StoredKey::ActorValue { app, .. } | StoredKey::ActorFence { app, .. } => Some(app),
+        _ => None,
+    }
 }
 
 impl Node {
@@ -94,6 +90,12 @@ impl Node {
             prefix,
             notices: Vec::new(),
         })
+    }
+
+    /// A part of the embedded store for what a command notes between its runs.
+    pub fn notes_of_command(&self, name: &str) -> Result<Store, Failure> {
+        // No component has a colon in its name.
+        Ok(Store::new(self.engines.space(Backend::Engine)?, format!("command:{name}")))
     }
 
     /// The key space with the pending writes of caches, if the app's resources have a cache.
@@ -172,12 +174,14 @@ impl Node {
 }
 
 /// The name of the store that the actors of `app` use.
-fn actor_store<'a>(loaded: &'a Loaded, app: &AppSettings) -> &'a str {
-    let own = loaded.resources.iter().filter(|it| it.applies_to(&app.id, Some(&app.namespace)));
-    let marked = own.filter(|it| {
-        matches!(&it.body, Body::Component(it) if it.literal("actorStateStore").is_some_and(|it| switch(it).is_ok_and(|is_on| is_on)))
-    });
-    marked.map(|it| &*it.head().name).min().unwrap_or("statestore")
+fn actor_store<'a>(loaded: &'a Loaded, app: &'a AppSettings) -> &'a str {
+    match actor_store::meant(&loaded.components(&app.id, &app.namespace)) {
+        Some(cache) if components::cached::is_cache(cache) => {
+            cache.literal("store").unwrap_or_default()
+        }
+        Some(store) => &store.head.name,
+        None => actor_store::DEFAULT_NAME,
+    }
 }
 
 fn is_cache(body: &Body) -> bool {

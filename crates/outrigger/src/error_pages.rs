@@ -237,6 +237,12 @@ const OURS: &[Code] = &[
         "`outrigger cluster status` shows which nodes answer. Start those that do not; when most are lost for good, `outrigger cluster recover` creates a new cluster from a survivor.",
     ),
     page(
+        "OUTR-0039",
+        "a reload has to wait",
+        "A changed component does not reach its system while the old one does, or the change would leave delayed events, events of an outbox or pending writes behind.",
+        "The runtime's log names the component and what to do. The old resources stay in force, and the reload is tried again every few seconds.",
+    ),
+    page(
         "OUTR-0045",
         "the sidecar cannot be injected",
         "A document given to `outrigger k8s inject` is not a Kubernetes object, its pod is malformed, or a dapr.io annotation has a value that the sidecar would refuse.",

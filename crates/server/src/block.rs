@@ -1,7 +1,7 @@
 //! [`Block`]: what a capability of the runtime tells about itself, and [`Blocks`]: the list of them that a runtime serves.
 
 use crate::{
-    Components, FoldedPath, HealthWatch, Host,
+    Components, FoldedPath, HealthWatch, Host, Queue,
     errors::Entry,
     grpc::{Methods, Rpc},
     http::route::{Route, Table},
@@ -51,6 +51,11 @@ pub trait Block: Sync {
 
     /// The host is new, and the embedded store is available as `space`. Without a store this is not called.
     fn open(&self, _host: &Host, _space: &Space) {}
+
+    /// The queues of the `old` components that none of the `new` ones would take over. A reload lets them run empty first.
+    fn abandoned_queues(&self, _old: &Components, _new: &Components) -> Vec<Box<dyn Queue>> {
+        Vec::new()
+    }
 
     /// `components` are about to replace those of `host`.
     fn use_components(&self, _host: &Arc<Host>, _components: &Components) {}

@@ -45,6 +45,7 @@ pub mod middleware;
 pub mod names;
 pub mod policies;
 pub mod problems;
+mod queue;
 mod random_id;
 pub mod registry;
 mod telemetry;
@@ -71,6 +72,7 @@ pub use listener::{
 };
 pub use metadata::AppMetadata;
 pub use policies::{CallPolicies, ComponentPolicy};
+pub use queue::Queue;
 pub use random_id::fresh_id;
 pub use registry::{HostStatus, RegisteredNode, RegistryView};
 pub use telemetry::{metrics, observation, trace};

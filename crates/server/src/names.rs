@@ -89,7 +89,7 @@ pub const IDEMPOTENCY: &str = outrigger_calls::IDEMPOTENCY;
 /// Header: the key of the request that this one undoes.
 pub const COMPENSATES: &str = "outrigger-compensates";
 /// The header with the phase of a two-phase commit, in a call of a participant.
-pub const PHASE: &str = "outrigger-transaction-phase";
+pub const PHASE: &str = outrigger_calls::marks::TRANSACTION_PHASE;
 /// The request header with the id of the saga instance that makes a call.
 pub const SAGA_ID: &str = "outrigger-saga-id";
 /// The response header with the saga instance for which a state key is pending.

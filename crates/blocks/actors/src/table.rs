@@ -99,9 +99,31 @@ pub(crate) struct Actor {
     pub(crate) is_stale: bool,
     /// [`Shared::doubts`] when the app last showed that it has the actor; 0 if it has not.
     pub(crate) confirmed: u32,
+    pub(crate) fencing: Fencing,
+    /// Tells its activations apart.
+    pub(crate) activations: u8,
     pub(crate) used_at: Mono,
     pub(crate) busy: Option<Box<Busy>>,
     pub(crate) rare: Option<Box<Rare>>,
+}
+
+/// Whether an activation has written the actor's fence; see `api/fence.rs`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Fencing {
+    #[default]
+    Due,
+    Done,
+    /// It has read state without that.
+    Failed,
+}
+
+impl Actor {
+    /// Lets it read and write under `tenure`.
+    pub(crate) fn begin_activation(&mut self, tenure: &Arc<Tenure>) {
+        self.tenure = Some(Arc::clone(tenure));
+        self.fencing = Fencing::Due;
+        self.activations = self.activations.wrapping_add(1);
+    }
 }
 
 /// What few actors have.

@@ -10,6 +10,7 @@
 //! | `0x1205` | instance | [`Seen`] |
 //! | `0x1206` | app, type | nothing: the app has hosted the type |
 //! | `0x1207` | app | [`StoreName`] |
+//! | `0x1208` | app, hash of a stored key | [`KeyOwner`]; expires with the key |
 
 use outrigger_jobs::{Job, LastCall};
 use outrigger_keyspace::Table;
@@ -29,6 +30,7 @@ pub(crate) const ACTIVATIONS: Table<(String, String, String), Nothing> = Table::
 pub(crate) const INSTANCES: Table<(String,), Seen> = Table::new(0x1205);
 pub(crate) const TYPES: Table<(String, String), Nothing> = Table::new(0x1206);
 pub(crate) const STORES: Table<(String,), StoreName> = Table::new(0x1207);
+pub(crate) const KEY_OWNERS: Table<(String, String), KeyOwner> = Table::new(0x1208);
 
 pub(crate) fn slot_of(id: &str) -> u32 {
     crc32fast::hash(id.as_bytes()) % SLOTS
@@ -64,4 +66,13 @@ pub(crate) struct Seen {
 pub(crate) struct StoreName {
     #[prost(string, tag = "1")]
     pub(crate) text: String,
+}
+
+/// The actor that has written a key which another could name too.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct KeyOwner {
+    #[prost(string, tag = "1")]
+    pub(crate) actor_type: String,
+    #[prost(string, tag = "2")]
+    pub(crate) id: String,
 }

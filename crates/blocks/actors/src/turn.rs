@@ -286,8 +286,9 @@ impl Turn {
             })?;
         }
         self.visit.with(|actor| {
-            (actor.is_known, actor.is_stale, actor.tenure) =
-                (true, false, Some(Arc::clone(&self.tenure)))
+            actor.is_known = true;
+            actor.is_stale = false;
+            actor.begin_activation(&self.tenure);
         });
         Ok(())
     }
@@ -326,8 +327,10 @@ impl Turn {
     /// Calls a method that the actor lacks, so that the app has the actor.
     async fn probe(&self) -> Result<(), ActorError> {
         // An activation hook may write.
-        self.visit
-            .with(|actor| (actor.is_stale, actor.tenure) = (true, Some(Arc::clone(&self.tenure))));
+        self.visit.with(|actor| {
+            actor.is_stale = true;
+            actor.begin_activation(&self.tenure);
+        });
         let call = Call { method: NO_METHOD.to_owned(), ..Call::default() };
         // Some apps close the connection for such a method. Once may be a restart.
         for _ in 0..2 {

@@ -13,7 +13,7 @@ use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use outrigger_server::{
-    Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host,
+    Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host, Queue,
     metrics::Sample,
     problems::{Apps, ListedProblem},
 };
@@ -51,6 +51,10 @@ impl Block for EventsBlock {
 
     fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
         Subscriptions::of(host).has_route(path)
+    }
+
+    fn abandoned_queues(&self, old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
+        api::queues::abandoned(old, new)
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, is_attached: bool) -> BoxFuture<'a, ()> {

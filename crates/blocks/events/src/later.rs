@@ -57,6 +57,18 @@ impl Delayed {
         Self { space, name: name.to_owned(), first_due: watch::Sender::default() }
     }
 
+    /// Whether any message is delayed, or is due and waits for an external broker.
+    pub(crate) async fn has_messages(&self) -> Result<bool, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let name = (self.name.clone(),);
+        for range in [LATER.range(&name), OUTGOING.range(&name)] {
+            if !snapshot.scan(&range, 1, Direction::Forward).await?.entries.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Moves due messages until it is stopped. `writes` stores a batch of them, each with its topic, in their next place.
     pub(crate) async fn run(&self, writes: impl Fn(Vec<(String, Message)>) -> Vec<Write>) {
         let moving = async {

@@ -91,6 +91,27 @@ pub(crate) fn groups<'a>(
 }
 
 impl Registered {
+    /// Whether the group has yet to handle an event that was published at `time` or earlier.
+    pub(crate) async fn has_event_from(
+        &self,
+        snapshot: &dyn Snapshot,
+        time: Wall,
+    ) -> Result<bool, StoreFault> {
+        let name = (self.broker.clone(), self.topic.clone(), PARTITION, self.group.clone());
+        let keys = TopicKeys::new(&self.broker, &self.topic);
+        let unsettled = keys.between(read(snapshot, &CURSORS, &name).await?.floor.into(), None);
+        let first_parked = Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name)).next().await?;
+        let parked = first_parked
+            .map(|Row { key: (.., stamp), .. }| KeyRange::prefix(stamped(&keys.messages, stamp)));
+        for range in parked.into_iter().chain([unsettled]) {
+            let first = end_of(snapshot, &range, Direction::Forward).await?;
+            if first.is_some_and(|it| Wall(it.published_at_ms) <= time) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     pub(crate) fn lag<'a>(
         &'a self,
         snapshot: &'a dyn Snapshot,

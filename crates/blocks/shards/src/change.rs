@@ -173,11 +173,9 @@ impl Sharded {
     /// A key that is copied and not deleted would come back with a later move. A shard that cannot take the next map would make
     /// the keys that move unreadable.
     async fn check_movable(&self, shard: &str, map: &Map) -> Result<(), GetError> {
-        if self.prefix.0.is_empty()
-            && let Some(key) = self.find(shard, |it| self.may_be_foreign(it)).await?
-        {
+        if let Some(key) = self.find_foreign(shard).await? {
             return Err(refused(format!(
-                "{key:.200?} in {shard} is a plain string, which may not be state: save it as state, or take it elsewhere"
+                "{key:.200?} in {shard} is a plain string or has other fields, and may not be state: save it as state, or take it elsewhere"
             )));
         }
         let etag = self.confirmed(shard, map).await?.ok_or_else(busy)?;

@@ -5,7 +5,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::StoreFault;
 use outrigger_server::idempotency::digest;
-use outrigger_state::{ApplyError, Change, Concurrency, GetError, Item, Set, Ttl};
+use outrigger_state::{ApplyError, Change, Concurrency, GetError, Item, Set, StoredKey, Ttl};
 use outrigger_work::planted::Bug;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,7 @@ use std::{
 const COPIED_AT_ONCE: usize = 128;
 
 pub(crate) fn markers(map: &Map) -> String {
-    format!("||moved||{}||", map.id)
+    StoredKey::ShardMarker { name: &format!("{}||", map.id) }.to_string()
 }
 
 /// The key in its new shard that says that `key` has arrived.

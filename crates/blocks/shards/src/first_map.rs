@@ -144,15 +144,6 @@ impl Sharded {
 
 /// Whether `store` has keys under `prefix`, other than marks of encryption.
 async fn has_values(store: &Store, prefix: &str) -> Result<bool, GetError> {
-    let mut after = None;
-    loop {
-        let page = store.list(prefix, after.as_deref(), 1).await?;
-        if page.entries.iter().any(|entry| !EncryptionMark::owns(&entry.key)) {
-            return Ok(true);
-        }
-        after = page.next;
-        if after.is_none() {
-            return Ok(false);
-        }
-    }
+    let store = AnyStore::from(store.clone());
+    Ok(store.walk(prefix).find(|entry| !EncryptionMark::owns(&entry.key)).await?.is_some())
 }

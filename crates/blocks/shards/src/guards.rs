@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
-    AnyStore, ApplyError, Change, Concurrency, GetError, Guarded, Refusal, Set, Store,
+    AnyStore, ApplyError, Change, Concurrency, GetError, Guarded, Refusal, Set, Store, StoredKey,
 };
 use outrigger_work::Streak;
 use serde::{Deserialize, Serialize};
@@ -99,7 +99,7 @@ impl Sharded {
         let names = settings.stores.iter().map(|(name, ..)| name.clone());
         Arc::new(Self {
             prefix: Prefix(settings.prefix.clone()),
-            guard_key: format!("||shards||{}", settings.prefix),
+            guard_key: StoredKey::ShardGuard { prefix: &settings.prefix }.to_string(),
             turns: names.chain([String::new()]).map(|name| (name, Default::default())).collect(),
             known: Mutex::default(),
             recent: Recent::default(),

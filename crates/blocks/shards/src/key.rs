@@ -9,10 +9,7 @@
 //!
 //! No other key is touched, so other apps can have maps of their own in the same stores, or none.
 
-use outrigger_state::{KEY_SEPARATOR, api::OutboxPublisher, counter_of};
-
-/// What stands between the key of an inbox id and its shard key.
-pub(crate) const BESIDE: &str = "||of||";
+use outrigger_state::StoredKey;
 
 /// What the keys of the app begin with.
 #[derive(Debug)]
@@ -21,36 +18,54 @@ pub(crate) struct Prefix(pub(crate) String);
 impl Prefix {
     /// The form of a physical key in a shard.
     pub(crate) fn stored(&self, key: &str) -> String {
-        if OutboxPublisher::owns(key) {
-            [&self.0, KEY_SEPARATOR, key].concat()
-        } else {
-            key.to_owned()
+        match StoredKey::parse(key) {
+            StoredKey::Outbox { shard_prefix: None, app, name } => {
+                StoredKey::Outbox { shard_prefix: Some(&self.0), app, name }.to_string()
+            }
+            _ => key.to_owned(),
         }
     }
 
     /// The inverse of [`Prefix::stored`].
-    pub(crate) fn physical<'a>(&self, stored: &'a str) -> &'a str {
-        let own = stored.strip_prefix(&self.0).and_then(|key| key.strip_prefix(KEY_SEPARATOR));
-        own.filter(|key| OutboxPublisher::owns(key)).unwrap_or(stored)
+    pub(crate) fn physical(&self, stored: &str) -> String {
+        match self.parse(stored) {
+            Some(StoredKey::Outbox { app, name, .. }) => {
+                StoredKey::Outbox { shard_prefix: None, app, name }.to_string()
+            }
+            _ => stored.to_owned(),
+        }
     }
 
     /// `None` for a key that is not the app's.
+    pub(crate) fn parse<'a>(&self, stored: &'a str) -> Option<StoredKey<'a>> {
+        StoredKey::parse_under(&self.0, stored)
+    }
+
+    /// `None` for a key that is not the app's, or that stays in its shard.
     pub(crate) fn shard_key<'a>(&self, stored: &'a str) -> Option<&'a str> {
-        let key = stored.strip_prefix(&self.0)?;
-        if let Some(record) = key.strip_prefix("||outbox||") {
-            let tag = record.split_once('{').and_then(|(_, rest)| rest.strip_suffix('}'));
-            return Some(tag.map_or(record, |tag| self.shard_key(tag).unwrap_or(tag)));
-        }
-        let key = counter_of(key).unwrap_or(key);
-        match key.split_once(BESIDE) {
-            Some((id, shard_key)) if id.starts_with("inbox:") && !id.contains(KEY_SEPARATOR) => {
-                Some(shard_key)
-            }
-            _ if key.contains(KEY_SEPARATOR) => None,
-            _ => {
+        match self.parse(stored)? {
+            StoredKey::Value { key, .. } | StoredKey::InboxId { key, shard_key: None, .. } => {
                 let tag = key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
                 Some(tag.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(key))
             }
+            StoredKey::InboxId { shard_key, .. } => shard_key,
+            StoredKey::CounterPart { counter, .. } => self.shard_key(counter),
+            StoredKey::Outbox { name, .. } => {
+                match name.split_once('{').and_then(|(_, rest)| rest.strip_suffix('}')) {
+                    Some(tag) => self.shard_key(tag).or(Some(tag)),
+                    None => {
+                        stored[self.0.len()..].split_once(StoredKey::OUTBOXES).map(|(_, rest)| rest)
+                    }
+                }
+            }
+            // Actors cannot use a sharded store, but may use one of its shards directly.
+            StoredKey::ActorValue { .. }
+            | StoredKey::ActorFence { .. }
+            | StoredKey::EncryptionMark { .. }
+            | StoredKey::ShardGuard { .. }
+            | StoredKey::ShardProgress { .. }
+            | StoredKey::ShardMarker { .. }
+            | StoredKey::Foreign(_) => None,
         }
     }
 }
@@ -67,12 +82,16 @@ fn what_belongs_to_a_key_has_its_shard_key() {
             (own("inbox:{x}||of||a-7"), Some("a-7")),
             ("outbox||shop||00||default||db{a-7}".to_owned(), Some("a-7")),
             (format!("outbox||shop||00||default||db{{{}}}", own("a}7")), Some("a}7")),
+            (
+                "outbox||shop||publishers||default||db".to_owned(),
+                Some("shop||publishers||default||db"),
+            ),
             ("other||a-7".to_owned(), None),
             ("other||a||counter||3".to_owned(), None),
             ("||shards||shop||".to_owned(), None),
         ] {
             let stored = prefix.stored(&key);
-            assert_eq!((prefix.shard_key(&stored), prefix.physical(&stored)), (expected, &*key));
+            assert_eq!((prefix.shard_key(&stored), prefix.physical(&stored)), (expected, key));
         }
     }
 }

@@ -8,10 +8,7 @@ use crate::{
     map::{Map, Phase},
     store::with_epoch,
 };
-use outrigger_state::{GetError, Listed, Listing, Refusal};
-
-/// The most entries that the store's own passes over a shard read at once.
-const PAGE: usize = 500;
+use outrigger_state::{AnyStore, GetError, Listed, Listing, Refusal};
 
 impl Sharded {
     pub(crate) async fn list_page(
@@ -91,7 +88,7 @@ impl Sharded {
         entries.extend(arrived.into_iter().filter(|it| !old.contains_key(&it.key)));
         Ok(entries
             .into_iter()
-            .map(|it| Listed { key: self.prefix.physical(&it.key).to_owned(), ..it })
+            .map(|it| Listed { key: self.prefix.physical(&it.key), ..it })
             .collect())
     }
 
@@ -102,14 +99,7 @@ impl Sharded {
         prefix: &str,
         after: Option<&str>,
     ) -> Result<Listing, GetError> {
-        let mut limit = PAGE;
-        loop {
-            match self.in_time(TIMEOUT, shard, self.store(shard)?.list(prefix, after, limit)).await
-            {
-                Err(GetError::AnswerTooLarge) if limit > 1 => limit = limit.div_ceil(4),
-                page => return page,
-            }
-        }
+        self.in_time(TIMEOUT, shard, self.store(shard)?.page(prefix, after)).await
     }
 
     /// In Redis, a plain string without a prefix may be a configuration item, or belong to another program.
@@ -128,17 +118,36 @@ impl Sharded {
         shard: &str,
         wanted: impl Fn(&Listed) -> bool,
     ) -> Result<Option<String>, GetError> {
-        let mut after = None;
-        loop {
-            let page = self.page(shard, &self.prefix.0, after.as_deref()).await?;
-            let found = page
-                .entries
-                .into_iter()
-                .find(|it| self.prefix.shard_key(&it.key).is_some() && wanted(it));
-            after = page.next;
-            if found.is_some() || after.is_none() {
-                return Ok(found.map(|it| it.key));
+        self.find_in_pages(shard, |page| {
+            std::future::ready(Ok(page.into_iter().find(&wanted).map(|it| it.key)))
+        })
+        .await
+    }
+
+    /// A key in a store that would move with the app's, and may belong to another program.
+    pub(crate) async fn find_foreign(&self, shard: &str) -> Result<Option<String>, GetError> {
+        let AnyStore::External(store) = self.store(shard)? else { return Ok(None) };
+        let select = async |page: Vec<Listed>| match page.iter().find(|it| self.may_be_foreign(it))
+        {
+            Some(plain) => Ok(Some(plain.key.clone())),
+            None => store.find_foreign(&page).await,
+        };
+        if self.prefix.0.is_empty() { self.find_in_pages(shard, select).await } else { Ok(None) }
+    }
+
+    /// The first key that `select` finds in a page of the app's entries in a store.
+    async fn find_in_pages<F: Future<Output = Result<Option<String>, GetError>>>(
+        &self,
+        shard: &str,
+        select: impl Fn(Vec<Listed>) -> F,
+    ) -> Result<Option<String>, GetError> {
+        let mut walk = self.store(shard)?.walk(&self.prefix.0);
+        while let Some(mut page) = self.in_time(TIMEOUT, shard, walk.next()).await? {
+            page.retain(|it| self.prefix.shard_key(&it.key).is_some());
+            if let Some(found) = select(page).await? {
+                return Ok(Some(found));
             }
         }
+        Ok(None)
     }
 }

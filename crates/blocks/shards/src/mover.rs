@@ -9,7 +9,7 @@ use crate::{
 };
 use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::Mono;
-use outrigger_state::{Change, Delete, GetError, Listed};
+use outrigger_state::{Change, Delete, GetError, Listed, StoredKey};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,7 +48,7 @@ struct Run<'a> {
 
 impl Sharded {
     fn progress_key(&self) -> String {
-        format!("||progress{}", self.guard_key)
+        StoredKey::ShardProgress { prefix: &self.prefix.0 }.to_string()
     }
 
     /// The stored progress of the work of `map`.

@@ -2,7 +2,6 @@
 
 use crate::{
     Sharded,
-    key::BESIDE,
     map::{Map, Phase, Place},
 };
 use futures_util::future::{join_all, try_join_all};
@@ -10,7 +9,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
     ANSWER_BYTES_MAX, AnyStore, ApplyError, Change, ExternalStore, GetError, Item, Listing,
-    OPERATIONS_MAX, Refusal, Set,
+    OPERATIONS_MAX, Refusal, Set, StoredKey,
 };
 use outrigger_work::planted::Bug;
 use std::{collections::BTreeMap, time::Duration};
@@ -167,7 +166,7 @@ impl Sharded {
             let map =
                 &self.map().await.map_err(|error| failed(error.before_write(), has_effect))?;
             if let Some(id) =
-                changes.iter().map(Change::key).find(|it| is_atomic && it.contains(BESIDE))
+                changes.iter().map(Change::key).find(|it| is_atomic && self.old_key(it).is_some())
                 && self.old_id(id).await.map_err(GetError::before_write)?.is_some()
             {
                 return Err(ApplyError::EtagMismatch { key: id.to_owned() });
@@ -299,9 +298,11 @@ impl Sharded {
 
     /// The key that an inbox id has in a store without shards, if `key` is that of an id.
     fn old_key<'a>(&self, key: &'a str) -> Option<&'a str> {
-        let (old, _) = key.split_once(BESIDE)?;
-        (self.prefix.shard_key(old).is_some() && old[self.prefix.0.len()..].starts_with("inbox:"))
-            .then_some(old)
+        let StoredKey::InboxId { prefix, key: own, shard_key: Some(_) } = self.prefix.parse(key)?
+        else {
+            return None;
+        };
+        Some(&key[..prefix.len() + own.len()])
     }
 
     /// The marker of an inbox id from before the store was sharded, if `key` is that of an id.
@@ -400,7 +401,9 @@ impl ExternalStore for Sharded {
     fn beside(&self, key: String, sibling: &str) -> String {
         match self.shard_key(sibling) {
             same if same == self.shard_key(&key) => key,
-            other => [&key, BESIDE, other].concat(),
+            other => {
+                StoredKey::InboxId { prefix: "", key: &key, shard_key: Some(other) }.to_string()
+            }
         }
     }
 
@@ -430,6 +433,11 @@ impl ExternalStore for Sharded {
     /// Every shard has the mark, so reading it needs no map, and no particular shard.
     fn places_of_mark(&self) -> Option<Vec<AnyStore>> {
         Some(self.settings.stores.iter().map(|(.., store)| store.clone()).collect())
+    }
+
+    fn shard_of(&self, key: &str) -> Option<String> {
+        let stored = self.prefix.stored(key);
+        Some(self.known_map()?.layout.place(self.prefix.shard_key(&stored)?).shard.clone())
     }
 
     fn key_prefix(&self) -> &str {

@@ -58,7 +58,14 @@ impl Site {
             return Ok(false);
         };
         for (at, conflict) in conflicts.iter().filter(|(_, it)| is_own(&it.row.key, prefix)) {
-            let conflict = self.described(conflict, prefix);
+            let mut conflict = self.described(conflict, prefix);
+            if self.settings.encryption.primary.is_some() {
+                // A topic is not encrypted, and other apps may read it.
+                for version in &mut conflict.versions {
+                    version.value = None;
+                    version.base64 = None;
+                }
+            }
             let event_id = format!("conflict-{id:x}-{}-{}", at.revision, at.index);
             let metadata = [
                 ("cloudevent.id", &*event_id),

@@ -204,6 +204,7 @@ impl Site {
             let is_new = !view.state.positions.contains_key(&peer.site)
                 && !peer.vector.is_within(&view.vector);
             if is_new || view.behind(std::slice::from_ref(&peer.site)).is_some() {
+                view.state.began_empty |= view.vector.is_within(&Vector::default());
                 view.state.first_met.insert(peer.site.clone(), peer.vector.clone());
                 self.store(&tx, &view.state).await?;
             }

@@ -194,14 +194,13 @@ impl Site {
     /// The versions of each row, the latest first, and the context of that read.
     pub(crate) async fn read(
         &self,
+        tx: Tx,
+        view: View,
         rows: &[Row],
-    ) -> Result<(Vec<Vec<Stored>>, Vector), crate::SiteError> {
-        self.run(|tx, view: View| async move {
-            let found =
-                self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
-            Ok((rows.iter().map(|row| found.live(row)).collect(), view.client_context()))
-        })
-        .await
+    ) -> Step<(Vec<Vec<Stored>>, Vector)> {
+        let found =
+            self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), &view.origins()).await?;
+        Ok((rows.iter().map(|row| found.live(row)).collect(), view.client_context()))
     }
 
     /// The versions of a row, the latest first.
@@ -209,7 +208,12 @@ impl Site {
     /// # Errors
     /// When the key space fails.
     pub async fn versions(&self, row: &Row) -> Result<Vec<Version>, crate::SiteError> {
-        let versions = self.read(std::slice::from_ref(row)).await?.0.pop().unwrap_or_default();
+        let versions = self
+            .run(|tx, view| self.read(tx, view, std::slice::from_ref(row)))
+            .await?
+            .0
+            .pop()
+            .unwrap_or_default();
         let version = |it: &Stored| Version {
             dot: dot(it),
             site: it.origin.site.clone(),

@@ -4,11 +4,12 @@ use crate::{
     Row, Site, SiteError, Vector,
     api::codes,
     rows::{etag, item, subtotal},
+    site::{Step, View},
     tables::{Content, STATE, Stored, VERSIONS},
     write::{Condition, Edit},
 };
 use outrigger_kernel::{BoxFuture, Deadline, logical, within};
-use outrigger_keyspace::{KeyRange, limits};
+use outrigger_keyspace::{Direction, KeyRange, Level, Tx, limits};
 use outrigger_state::{
     ANSWER_BYTES_MAX, AnyStore, ApplyError, CONTEXT, Change, Concurrency, ExternalStore, GetError,
     IllegalKey, Item, Listed, Listing, OPERATIONS_MAX, Refusal, Store, expiry,
@@ -23,6 +24,8 @@ use std::{
 const SIBLINGS: &str = "outrigger-siblings";
 /// How long a request waits for its context.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// How often a read looks whether a copy has ended. Each step of the copy would wake a watch.
+const COPY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The largest write. It is sent to the other sites in one piece.
 const WRITE_BYTES_MAX: usize = 16 << 20;
 
@@ -86,6 +89,31 @@ impl Session {
             .unwrap_or_else(behind)
     }
 
+    /// Runs `read` as soon as the site is not [incomplete](View::is_incomplete).
+    async fn read_complete<T, F: Future<Output = Step<T>>>(
+        &self,
+        read: impl Fn(Tx, View) -> F,
+    ) -> Result<T, SiteError> {
+        let site = &*self.site;
+        let read = &read;
+        let attempt = |tx, view: View| async move {
+            if view.is_incomplete(&site.settings.peers) {
+                Ok(None)
+            } else {
+                read(tx, view).await.map(Some)
+            }
+        };
+        let deadline = Deadline::after(site.world(), WAIT_MAX);
+        while !deadline.expired(site.world().mono()) {
+            if let Some(found) = site.run(attempt).await? {
+                return Ok(found);
+            }
+            site.world().sleep(COPY_POLL_INTERVAL).await;
+        }
+        let why = format!("the site {} is still copying the data of a peer", site.settings.site);
+        Err(SiteError::Refused(Refusal(&codes::BEHIND, why)))
+    }
+
     pub(crate) fn check(&self, row: &Row) -> Result<(), IllegalKey> {
         let (bytes, stored) =
             (row.key.len() + row.member.len(), self.site.key(&VERSIONS, row, 0).len());
@@ -100,7 +128,8 @@ impl Session {
     pub(crate) async fn read(&self, rows: &[Row]) -> Result<Vec<Vec<Stored>>, GetError> {
         rows.iter().try_for_each(|row| self.check(row)).map_err(GetError::Key)?;
         self.catch_up().await.map_err(SiteError::of_read)?;
-        let (found, context) = self.site.read(rows).await.map_err(SiteError::of_read)?;
+        let reading = self.read_complete(|tx, view| self.site.read(tx, view, rows));
+        let (found, context) = reading.await.map_err(SiteError::of_read)?;
         let siblings = match (rows, &found[..]) {
             ([row], [versions]) if self.site.has_siblings(row) => {
                 self.site.distinct(versions.clone()).len()
@@ -120,7 +149,7 @@ impl Session {
     ) -> Result<(Vec<(Row, Item)>, Option<Row>), GetError> {
         self.catch_up().await.map_err(SiteError::of_read)?;
         let (site, range) = (&*self.site, &self.site.after(&VERSIONS, range, after.as_ref()));
-        let reading = site.run(|tx, view| async move {
+        let reading = self.read_complete(|tx, view| async move {
             let (rows, has_more) = if range.is_empty() {
                 Default::default()
             } else {
@@ -253,6 +282,21 @@ impl ExternalStore for Session {
 
     fn unlisted(&self) -> Option<&'static str> {
         Some("sets, maps and earlier siblings")
+    }
+
+    fn has_unlisted(&self) -> BoxFuture<'_, Result<bool, GetError>> {
+        Box::pin(async {
+            let snapshot = self.site.space.snapshot(Level::Linearizable).await?;
+            for kind in [Row::SET, Row::MAP] {
+                let page = snapshot
+                    .scan(&VERSIONS.range(&self.site.and(kind)), 1, Direction::Forward)
+                    .await?;
+                if !page.entries.is_empty() {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
     }
 
     fn for_session(&self, context: &str) -> Option<Arc<dyn ExternalStore>> {

@@ -131,6 +131,14 @@ impl View {
         })
     }
 
+    /// Whether a read could miss old keys, or show a part of a transaction: the site is new and has not caught up with any of its
+    /// `peers`, or it is merging a copy.
+    pub(crate) fn is_incomplete(&self, peers: &[String]) -> bool {
+        let is_new = self.state.began_empty
+            && !self.state.first_met.values().any(|had| had.is_within(&self.vector));
+        self.is_merging() || is_new && self.behind(peers).is_some()
+    }
+
     pub(crate) fn is_merging(&self) -> bool {
         self.state.copy.as_ref().is_some_and(|it| it.merging.is_some())
     }

@@ -65,6 +65,9 @@ pub(crate) struct State {
     /// Writes that a later write of this site has seen. A client's context names only that one.
     #[prost(message, required, tag = "7")]
     pub(crate) implied: Vector,
+    /// Whether it had no writes when it first met a peer that had some.
+    #[prost(bool, tag = "8")]
+    pub(crate) began_empty: bool,
 }
 
 /// A copy of another site that is under way.

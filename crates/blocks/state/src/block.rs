@@ -8,7 +8,7 @@ use crate::api::{
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_server::{
-    Block, Description, FromStore, Host,
+    Block, Components, Description, FromStore, Host, Queue,
     metrics::Sample,
     problems::{Apps, ListedProblem},
 };
@@ -34,6 +34,10 @@ impl Block for StateBlock {
 
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Marks::open(space));
+    }
+
+    fn abandoned_queues(&self, old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
+        api::queues::abandoned(old, new)
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {

@@ -2,39 +2,46 @@
 //!
 //! In the embedded store an addition is a write that conflicts with no other. In another store a counter is the sum of its
 //! *stripes*: a runtime sums the additions that wait, and adds that to one stripe by its etag.
+//!
+//! A counter with a lifetime has all of its value in the first stripe, and one more key, the *window*. Stores take lifetimes and not
+//! times, so each write of the stripe makes it expire a little later. The window is written once, and tells when the counter ends.
 
 use crate::{
-    AnyStore, ApplyError, Change, Concurrency, Encryption, GetError, IllegalKey, Item,
-    KEY_SEPARATOR, Set, Store, StoreStatus,
+    AnyStore, ApplyError, Change, Concurrency, Delete, Encryption, GetError, IllegalKey, Item, Set,
+    Store, StoreStatus, StoredKey, Ttl,
     tables::{COUNTERS, ENTRIES, Tail},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, World, within};
-use outrigger_keyspace::{Direction, KeyRange, Level, StoreFault};
+use outrigger_kernel::{Deadline, Wall, World, within};
+use outrigger_keyspace::{Direction, KeyRange, Level, StoreFault, Write};
 use outrigger_work::{Limit, Scan};
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 use tokio::sync::oneshot;
 
-const STRIPES: u64 = 16;
+const STRIPES: u32 = 16;
+/// The number in the key of the window.
+const WINDOW: u32 = STRIPES;
+/// A lifetime of zero would mean none.
+const LIFETIME_MIN: Duration = Duration::from_millis(1);
 
-/// The physical keys of the stripes of the counter `key`. No app can name them.
-pub(crate) fn stripes(key: &str) -> impl Iterator<Item = String> {
-    (0..STRIPES).map(move |number| stripe(key, number))
+/// The physical keys of the stripes of the counter `key`, and then of its window. No app can name them.
+fn parts(key: &str) -> impl Iterator<Item = String> {
+    (0..=WINDOW).map(move |number| part(key, number))
 }
 
-fn stripe(key: &str, number: u64) -> String {
-    format!("{key}{KEY_SEPARATOR}counter{KEY_SEPARATOR}{}", number % STRIPES)
+fn part(counter: &str, number: u32) -> String {
+    StoredKey::CounterPart { counter, number }.to_string()
 }
 
-/// The counter of which `key` is a stripe.
+/// The counter of which `key` is a part.
 #[must_use]
 pub fn counter_of(key: &str) -> Option<&str> {
-    // Without a number it is a key of an actor with the id `counter`.
-    let (start, _) = key.rsplit_once(KEY_SEPARATOR).filter(|(_, it)| it.parse::<u32>().is_ok())?;
-    start.strip_suffix("counter")?.strip_suffix(KEY_SEPARATOR)
+    let StoredKey::CounterPart { counter, .. } = StoredKey::parse(key) else { return None };
+    Some(counter)
 }
 
 /// The number in a stripe.
@@ -57,12 +64,11 @@ fn subtotal(item: Option<Item>, encryption: &Encryption) -> Result<i64, GetError
     })
 }
 
-/// The change that adds `delta` to the stripe `key`, if that still has this number and etag.
-fn addition(key: String, (number, etag): (i64, Option<String>), delta: i64) -> Change {
+/// The change that sets the part `key` to `number`, if it still has this etag or is still absent.
+fn replacement(key: String, etag: Option<String>, number: i64, ttl: Ttl) -> Change {
     let concurrency = if etag.is_some() { Concurrency::LastWrite } else { Concurrency::IfAbsent };
     let content_type = Some("application/json".to_owned());
-    let set = Set::new(key, number.wrapping_add(delta).to_string());
-    Change::Set(Set { etag, concurrency, content_type, ..set })
+    Change::Set(Set { etag, concurrency, content_type, ttl, ..Set::new(key, number.to_string()) })
 }
 
 /// A counter as it was read.
@@ -70,11 +76,17 @@ fn addition(key: String, (number, etag): (i64, Option<String>), delta: i64) -> C
 pub struct Tally {
     /// `None` if it has no addition.
     pub value: Option<i64>,
-    first_stripe: (String, (i64, Option<String>)),
+    key: String,
+    /// The etag of each stripe that exists.
+    etags: Vec<Option<String>>,
+    /// How much of the value is in the first stripe, and how much in the row of the embedded store.
+    in_first_stripe: i64,
+    pub(crate) in_row: i64,
+    ends_at: Option<Wall>,
 }
 
 impl Tally {
-    /// Reads the counter with the physical `key` of the component `name`. An embedded store has stripes if they were copied there.
+    /// Reads the counter with the physical `key` of the component `name`.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -83,29 +95,97 @@ impl Tally {
         encryption: &Encryption,
         key: &str,
     ) -> Result<Self, GetError> {
-        let mut tally = Self { value: None, first_stripe: (stripe(key, 0), (0, None)) };
-        if let AnyStore::Embedded(store) = store {
-            let row = store.counter_row(name, key).map_err(GetError::Key)?;
-            let found = store.space().snapshot(Level::Linearizable).await?.get(&row).await?;
-            tally.value = found.map(|it| COUNTERS.decode(it.bytes)).transpose()?.map(|sum| sum.0);
-        }
-        let items = store.get_many(&stripes(key).collect::<Vec<_>>()).await?;
+        let (row, mut items) = match store {
+            AnyStore::Embedded(store) => store.read_counter(name, key).await?,
+            AnyStore::External(store) => (None, store.get_many(&Vec::from_iter(parts(key))).await?),
+        };
+        let ends_at = items.pop().flatten().and_then(|window| window.expires_at);
+        let etags = items.iter().map(|item| item.as_ref().map(|it| it.etag.clone())).collect();
+        let mut tally = Self {
+            value: row,
+            key: key.to_owned(),
+            etags,
+            in_first_stripe: 0,
+            in_row: row.unwrap_or(0),
+            ends_at,
+        };
         for (at, item) in items.into_iter().enumerate() {
-            let Some(item) = item else { continue };
-            let (etag, number) = (item.etag.clone(), subtotal(Some(item), encryption)?);
+            // A stripe can outlast its window by a moment.
+            let Some(item) =
+                item.filter(|it| at > 0 || it.expires_at.is_none() || ends_at.is_some())
+            else {
+                continue;
+            };
+            let number = subtotal(Some(item), encryption)?;
             tally.value = Some(tally.value.unwrap_or(0).wrapping_add(number));
             if at == 0 {
-                tally.first_stripe.1 = (number, Some(etag));
+                tally.in_first_stripe = number;
             }
         }
         Ok(tally)
     }
 
+    /// When it begins anew, if it has a lifetime.
+    #[must_use]
+    pub fn ends_at(&self) -> Option<Wall> {
+        self.ends_at
+    }
+
     /// The change that gives it this value. Additions since the read count on top, or make it fail for its etag.
     #[must_use]
     pub fn set(self, value: i64) -> Change {
-        let (key, found) = self.first_stripe;
-        addition(key, found, value.wrapping_sub(self.value.unwrap_or(0)))
+        let elsewhere = self.value.unwrap_or(0).wrapping_sub(self.in_first_stripe);
+        replacement(
+            part(&self.key, 0),
+            self.etags[0].clone(),
+            value.wrapping_sub(elsewhere),
+            Ttl::Never,
+        )
+    }
+
+    /// The transaction that replaces all stripes by one with `value`. It keeps a window, or else opens one for `lifetime`.
+    pub(crate) fn gather(&self, value: i64, lifetime: Option<Duration>, now: Wall) -> Vec<Change> {
+        let left = self.ends_at.map(|at| at.since(now)).or(lifetime);
+        let ttl = left.map_or(Ttl::Never, |left| Ttl::After(left.max(LIFETIME_MIN)));
+        let mut changes = vec![replacement(part(&self.key, 0), self.etags[0].clone(), value, ttl)];
+        for (key, etag) in parts(&self.key).zip(&self.etags).skip(1) {
+            changes
+                .extend(etag.as_ref().map(|etag| Change::Delete(Delete::new(key).if_match(etag))));
+        }
+        if self.ends_at.is_none() && lifetime.is_some() {
+            changes.push(replacement(part(&self.key, WINDOW), None, 0, ttl));
+        }
+        changes
+    }
+
+    /// The changes, and the write in the embedded `store`, that delete the counter with the physical `key` of the component `name`.
+    ///
+    /// # Errors
+    /// If the key is too long.
+    pub fn deletion(
+        (store, name): (&AnyStore, &str),
+        key: &str,
+    ) -> Result<(Vec<Change>, Vec<Write>), IllegalKey> {
+        let changes = parts(key).map(|key| Change::Delete(Delete::new(key))).collect();
+        let AnyStore::Embedded(store) = store else { return Ok((changes, Vec::new())) };
+        Ok((changes, vec![Write::Delete { key: store.counter_row(name, key)? }]))
+    }
+
+    /// The transaction that gives it the value and the end of `source`.
+    #[must_use]
+    pub fn copy_from(self, source: &Self, now: Wall) -> Vec<Change> {
+        let window = part(&self.key, WINDOW);
+        let value = source.value.unwrap_or(0).wrapping_sub(self.in_row);
+        let had_window = self.ends_at.is_some();
+        let mut changes = Self { ends_at: source.ends_at, ..self }.gather(value, None, now);
+        match source.ends_at {
+            Some(at) => changes.push(Change::Set(
+                Set::new(window, "0").expiring(Ttl::After(at.since(now).max(LIFETIME_MIN))),
+            )),
+            None if had_window => changes.push(Change::Delete(Delete::new(window))),
+            None => {}
+        }
+        changes
     }
 }
 
@@ -142,14 +222,28 @@ impl Store {
         Ok(!snapshot.scan(&range, 1, Direction::Forward).await?.entries.is_empty())
     }
 
+    /// The row and the parts of a counter, from one snapshot: an addition may move value from the row to a stripe.
+    async fn read_counter(
+        &self,
+        name: &str,
+        key: &str,
+    ) -> Result<(Option<i64>, Vec<Option<Item>>), GetError> {
+        let row = self.counter_row(name, key).map_err(GetError::Key)?;
+        let keys = Vec::from_iter(parts(key).map(|part| self.region().key(&part)).chain([row]));
+        let mut found = self.space().snapshot(Level::Linearizable).await?.get_many(&keys).await?;
+        let sum = found.pop().flatten().map(|it| COUNTERS.decode(it.bytes)).transpose()?;
+        let items = found.into_iter().map(|value| value.map_or(Ok(None), |it| self.item(it)));
+        Ok((sum.map(|it| it.0), items.collect::<Result<_, _>>()?))
+    }
+
     /// The row of a counter, if its stripes would fit into the store too.
     pub(crate) fn counter_row(&self, name: &str, key: &str) -> Result<Bytes, IllegalKey> {
-        self.stored_key(&stripe(key, STRIPES - 1))?;
+        self.stored_key(&part(key, WINDOW))?;
         Ok(COUNTERS.key(&(name.to_owned(), Tail(key.to_owned()))))
     }
 }
 
-/// A counter in another system's store.
+/// A counter in another system's store, or in an encrypted one.
 #[derive(Clone)]
 pub(crate) struct Striped {
     pub(crate) world: Arc<dyn World>,
@@ -168,27 +262,36 @@ impl Striped {
         deadline: Deadline,
     ) -> Result<(), ApplyError> {
         loop {
-            let key = stripe(&self.key, self.world.random());
+            let at = self.world.random() as u32 % STRIPES;
+            let key = part(&self.key, at);
             let found = within(&*self.world, deadline, self.store.get(&key)).await;
             let found = found.map_err(|_| ApplyError::TooLate)?.map_err(GetError::before_write)?;
+            if at == 0 && found.as_ref().is_some_and(|item| item.expires_at.is_some()) {
+                // Writing this stripe would take its lifetime away.
+                continue;
+            }
             let etag = found.as_ref().map(|item| item.etag.clone());
             let number = subtotal(found, &self.encryption).map_err(GetError::before_write)?;
-            let mut changes = vec![addition(key.clone(), (number, etag), delta)];
+            let mut changes =
+                vec![replacement(key.clone(), etag, number.wrapping_add(delta), Ttl::Never)];
             self.encryption
                 .encrypt(&mut changes)
                 .map_err(|why| StoreFault::Unavailable(why.to_string()))?;
             changes.extend(also.cloned());
             match self.store.apply(changes, Vec::new(), deadline).await {
                 Err(ApplyError::EtagMismatch { key: failed }) if failed == key => {}
-                Err(ApplyError::SomeEtagMismatch) if !self.has(also).await => {}
+                Err(ApplyError::SomeEtagMismatch) if !self.store.may_have(also).await => {}
                 result => return result,
             }
         }
     }
+}
 
-    async fn has(&self, change: Option<&Change>) -> bool {
+impl AnyStore {
+    /// Whether the key of `change` exists, or that is not known.
+    pub(crate) async fn may_have(&self, change: Option<&Change>) -> bool {
         let Some(change) = change else { return false };
-        !matches!(self.store.get(change.key()).await, Ok(None))
+        !matches!(self.get(change.key()).await, Ok(None))
     }
 }
 

@@ -9,7 +9,7 @@
 
 use crate::{
     AnyStore, ApplyError, Change, DENIED, Delete, Encryption, GetError, KEY_SEPARATOR, Listed,
-    Refusal, Set, api::codes,
+    Refusal, Set, StoredKey, api::codes,
 };
 use futures_util::{StreamExt, future::try_join_all, stream::FuturesUnordered};
 use http::StatusCode;
@@ -25,8 +25,6 @@ use std::{
     time::Duration,
 };
 
-/// What stands between the prefix and the name of the component.
-const INFIX: &str = "||encrypted:";
 /// JSON, since some stores hold nothing else.
 const VALUE: &str = "true";
 /// How many values are examined in a store that has no mark.
@@ -68,7 +66,7 @@ impl EncryptionMark {
         prefix: String,
         name: &str,
     ) -> Self {
-        let key = format!("{prefix}{INFIX}{name}");
+        let key = StoredKey::EncryptionMark { prefix: &prefix, component: name }.to_string();
         Self {
             world,
             store,
@@ -83,8 +81,7 @@ impl EncryptionMark {
     /// Whether the physical `key` is a mark, of any app and component.
     #[must_use]
     pub fn owns(key: &str) -> bool {
-        let after_prefix = key.split_once(KEY_SEPARATOR).map_or("", |(_, rest)| rest);
-        key.starts_with(INFIX) || after_prefix.starts_with(INFIX)
+        matches!(StoredKey::parse(key), StoredKey::EncryptionMark { .. })
     }
 
     /// Call this before values are written. With a primary key it sets the mark, and without any key it looks for the mark.

@@ -1,6 +1,6 @@
 //! The interface that connectors implement for external state stores such as Redis.
 
-use crate::{AnyStore, ApplyError, Change, GetError, Guarded, Item, Listing};
+use crate::{AnyStore, ApplyError, Change, GetError, Guarded, Item, Listed, Listing};
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -135,6 +135,24 @@ pub trait ExternalStore: Send + Sync + 'static {
 
     /// What it can hold that no listing shows, in words.
     fn unlisted(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Whether it has sets or maps, which no listing shows.
+    fn has_unlisted(&self) -> BoxFuture<'_, Result<bool, GetError>> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// The key of one of `entries` that holds more than its item shows, and so may belong to another program.
+    fn find_foreign<'a>(
+        &'a self,
+        _entries: &'a [Listed],
+    ) -> BoxFuture<'a, Result<Option<String>, GetError>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// The name of the shard that has `key`, if the store has shards and has read their map.
+    fn shard_of(&self, _key: &str) -> Option<String> {
         None
     }
 

@@ -69,9 +69,11 @@ mod metrics;
 mod query;
 mod read;
 mod store;
+mod stored_key;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod walk;
 
 pub use apply::{OPERATIONS_MAX, expiry};
 pub use block::StateBlock;
@@ -87,3 +89,5 @@ pub use list::{Listed, Listing};
 pub use outrigger_server::key_prefix::{IllegalKey, KEY_SEPARATOR, KeyPrefix};
 pub use read::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX};
 pub use store::{AnyStore, Item, Store};
+pub use stored_key::StoredKey;
+pub use walk::Walk;

@@ -66,6 +66,12 @@ pub(crate) struct PendingWrite {
     /// When it was written.
     #[prost(uint64, tag = "4")]
     pub(crate) at_ms: u64,
+    /// The name of the store that it is for; empty if that is not known.
+    #[prost(string, tag = "5")]
+    pub(crate) store: String,
+    /// A hash of where that store keeps its keys, by which it is known under another name.
+    #[prost(fixed64, optional, tag = "6")]
+    pub(crate) place: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

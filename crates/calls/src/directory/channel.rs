@@ -1,5 +1,9 @@
 //! The channel to one app instance: a connection pool with a concurrency limit.
 
+mod settings;
+
+pub use settings::ChannelSettings;
+
 use super::{AppProtocol, Requirements, requirements::REQUIREMENTS};
 use crate::{
     AccessList, Body, CallError, Caller, ClientTls, Gate, Inbound, Phase, Timeouts, body,
@@ -43,38 +47,6 @@ pub struct AppTarget {
     pub port: u16,
     /// A Unix socket to use instead of host and port.
     pub socket: Option<PathBuf>,
-}
-
-/// How an app is called.
-#[derive(Clone, Debug)]
-pub struct ChannelSettings {
-    /// The maximum number of calls in flight; `None` for [`ChannelSettings::CALLS_MAX`].
-    pub max_concurrency: Option<u32>,
-    /// How many more calls may wait; further ones are rejected.
-    pub queue: u32,
-    /// Headers set on every request, such as the app's token.
-    pub headers: Vec<(HeaderName, HeaderValue)>,
-    /// The connect timeout; it applies even if the call has more time.
-    pub connect_timeout: Duration,
-    /// How long a connection may be unused before it is closed.
-    pub idle_for: Duration,
-}
-
-impl ChannelSettings {
-    /// The default limit on calls in flight.
-    pub const CALLS_MAX: u32 = 4096;
-}
-
-impl Default for ChannelSettings {
-    fn default() -> Self {
-        Self {
-            max_concurrency: None,
-            queue: 4096,
-            headers: Vec::new(),
-            connect_timeout: Duration::from_secs(5),
-            idle_for: Duration::from_secs(30),
-        }
-    }
 }
 
 /// Sees the head of every invocation before the app does, and may change or answer it.
@@ -122,6 +94,8 @@ pub struct AppChannel {
     route: ArcSwap<Route>,
     headers: Vec<(HeaderName, HeaderValue)>,
     admission: Admission,
+    /// For the calls that those in `admission` may be waiting for.
+    awaited: Admission,
     connections: PoolSettings,
     healthy: AtomicBool,
     /// The first and the last of the tries in a row that found its port closed.
@@ -251,6 +225,7 @@ impl AppChannel {
         Arc::new(Self {
             route: ArcSwap::new(Route::new(target, tls, peer.as_ref(), &connections, &world)),
             admission: Admission::new(limit, settings.queue),
+            awaited: Admission::new(limit.max(ChannelSettings::CALLS_MAX), settings.queue),
             connections,
             headers: settings.headers,
             healthy: AtomicBool::new(true),
@@ -570,7 +545,9 @@ impl AppChannel {
                 remote.pool(caller, &self.connections, &self.world)?
             }
         };
-        let permit = self.admission.enter(&*self.world, timeouts, pool.name()).await?;
+        let admission =
+            if marks::is_awaited(&request.head) { &self.awaited } else { &self.admission };
+        let permit = admission.enter(&*self.world, timeouts, pool.name()).await?;
         if let Some(crate::invoke::Admitted(admitted)) = request.head.extensions.get() {
             admitted.get_or_init(|| ());
         }
@@ -786,7 +763,7 @@ impl AppChannel {
     /// The number of calls in flight.
     #[must_use]
     pub fn calls(&self) -> usize {
-        self.admission.in_flight()
+        self.admission.in_flight() + self.awaited.in_flight()
     }
 }
 

@@ -16,7 +16,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, w
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
     ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, ExternalStore, GetError, Guarded,
-    GuardedItems, Item, Listed, Listing, OPERATIONS_MAX, Refusal, Ttl,
+    GuardedItems, Item, Listed, Listing, OPERATIONS_MAX, Refusal, StoredKey, Ttl,
 };
 use redis::{Script, ScriptInvocation, cmd, pipe};
 use std::{
@@ -292,6 +292,16 @@ impl RedisState {
         Ok(Listing { entries: entries.collect(), next })
     }
 
+    /// Whether `key` is a hash with a field that state does not have.
+    async fn has_other_fields(&self, key: &str) -> Result<bool, RedisFault> {
+        match self.client.read::<Vec<Vec<u8>>>(cmd("HKEYS").arg(key)).await {
+            Err(fault) if fault.code() == Some("WRONGTYPE") => Ok(false),
+            fields => Ok(fields?
+                .iter()
+                .any(|field| !matches!(&field[..], b"data" | b"version" | b"first-write"))),
+        }
+    }
+
     /// Skips the keys of other components, such as the stream of a topic.
     async fn get_listed(&self, key: &str) -> Result<Option<Item>, RedisFault> {
         let fault = match self.get(key).await {
@@ -355,6 +365,21 @@ impl ExternalStore for RedisState {
 
     fn guarded(&self) -> Option<&dyn Guarded> {
         (!self.client.is_cluster()).then_some(self)
+    }
+
+    fn find_foreign<'a>(
+        &'a self,
+        entries: &'a [Listed],
+    ) -> BoxFuture<'a, Result<Option<String>, GetError>> {
+        Box::pin(async move {
+            let checks =
+                stream::iter(0..entries.len()).map(|at| self.has_other_fields(&entries[at].key));
+            let found: Vec<bool> = checks.buffered(READS_AT_ONCE).try_collect().await?;
+            Ok(found
+                .into_iter()
+                .position(|is_foreign| is_foreign)
+                .map(|at| entries[at].key.clone()))
+        })
     }
 
     fn location(&self) -> Option<&str> {
@@ -422,7 +447,7 @@ async fn apply_together(
     if let [change @ Change::Set(set)] = changes
         && (change.etag(), change.concurrency()) == (None, Concurrency::LastWrite)
         && milliseconds(set.ttl) == 0
-        && !set.key.starts_with("||")
+        && !(guard.is_some() && StoredKey::parse(&set.key).is_of_shards())
     {
         let mut run = SET.key(change.key());
         run.arg(&set.data[..]).key(guard.map(|(key, _)| key)).arg(guard.map(|(_, etag)| etag));
@@ -452,9 +477,7 @@ fn script(changes: &[Change], guard: Guard<'_>) -> ScriptInvocation<'static> {
     let mut run = APPLY.prepare_invoke();
     if let Some((key, etag)) = guard {
         // A full shard must take the small keys of the sharded store itself, or it could not be relieved.
-        let is_own = changes
-            .iter()
-            .all(|it| it.key().starts_with("||") && !it.key().starts_with("||outbox"));
+        let is_own = changes.iter().all(|it| StoredKey::parse(it.key()).is_of_shards());
         run.key(key).arg(if is_own { "force" } else { "check" }).arg(etag).arg("").arg(0).arg(0);
     }
     for change in changes {

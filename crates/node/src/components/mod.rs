@@ -4,11 +4,13 @@
 //! is left out, and calls to it return the reason. Invalid settings fail the start, unless the component has
 //! `ignoreErrors`; on a reload the previous components stay in use.
 
+pub(crate) mod actor_store;
 pub(super) mod backend;
 mod bindings;
 pub(crate) mod cached;
 mod cron;
 mod crypto;
+mod dapr_data;
 pub(super) mod encryption;
 mod endpoints;
 pub(crate) mod gateway;
@@ -135,6 +137,7 @@ pub(super) async fn build(
     builder.shards = components.iter().flat_map(|it| sharded::shards_of(it)).collect();
     builder.add_all(&components, &bodies).await?;
     builder.check_shards_apart()?;
+    builder.place_actors(&components)?;
     if builder.built.of::<ConfigurationComponent>().is_empty() {
         builder.notices.extend(policies.flagged().map(|(fallback, flag)| format!(
             "the fallback {fallback} ignores its flag {flag}: flags are kept in a configuration store, and there is none"
@@ -303,6 +306,8 @@ impl Builder<'_> {
             _ => return Ok(()),
         };
         if is_state {
+            let sqlite_file = self.unread_sqlite_file(component, &settings)?;
+            Box::pin(self.refuse_hidden_data(component, sqlite_file)).await?;
             let allows_unencrypted = settings.switch(encryption::ALLOW_UNENCRYPTED)? == Some(true);
             self.guard_encryption(component, allows_unencrypted).await?;
         }

@@ -59,6 +59,12 @@ impl Probe {
         Self { ping, interval: INTERVAL }
     }
 
+    /// Asks the system once, without a timeout. The error is a cause without secrets.
+    #[must_use]
+    pub fn ping(&self) -> BoxFuture<'static, Result<(), String>> {
+        (self.ping)()
+    }
+
     /// A probe that connects to one of `addresses`, for systems that have no ping; `None` without addresses.
     #[must_use]
     pub fn connecting(addresses: Vec<HostPort>) -> Option<Self> {

@@ -5,8 +5,9 @@ use http::StatusCode;
 use outrigger_kernel::{Deadline, Mono};
 use outrigger_resilience::{Attempt, Breaker, Class, GaveUp, Policy, PolicyState, Watch};
 use std::{
+    collections::BTreeMap,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
@@ -19,6 +20,8 @@ pub struct ComponentPolicy {
     policy: Policy,
     state: PolicyState,
     watch: OnceLock<Arc<dyn Watch>>,
+    /// The same policy with a breaker for each shard, by its name.
+    shards: Arc<Mutex<BTreeMap<String, Arc<Self>>>>,
 }
 
 impl ComponentPolicy {
@@ -32,7 +35,7 @@ impl ComponentPolicy {
     #[must_use]
     pub fn seeded(policy: Policy, seed: u64) -> Self {
         let state = PolicyState::seeded(&policy, seed);
-        Self { policy, state, watch: OnceLock::new() }
+        Self { policy, state, ..Self::default() }
     }
 
     /// This policy with the state of `old`, which it replaces.
@@ -44,12 +47,28 @@ impl ComponentPolicy {
         if let Some(breaker) = state.breaker().filter(|_| forced.is_some()) {
             breaker.force(forced, Mono(0));
         }
-        Self { policy: self.policy.clone(), state, watch: OnceLock::new() }
+        Self { policy: self.policy.clone(), state, ..Self::default() }
     }
 
     /// The breaker, if there is one.
     pub fn breaker(&self) -> Option<&Breaker> {
         self.state.breaker()
+    }
+
+    /// This policy with a breaker of its own for one `shard`; the other parts stay shared. `None` if there is no breaker, or if an
+    /// operator has forced it, which holds for all shards.
+    pub fn for_shard(&self, shard: &str, host: &Host) -> Option<Arc<Self>> {
+        if self.breaker()?.status(host.world.mono()).forced.is_some() {
+            return None;
+        }
+        let mut shards = self.shards.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = shards.entry(shard.to_owned()).or_insert_with(|| {
+            let breaker =
+                self.policy.breaker.clone().map(|it| Breaker::seeded(it, host.world.random()));
+            let state = self.state.clone().with_shared_breaker(breaker);
+            Arc::new(Self { policy: self.policy.clone(), state, ..Self::default() })
+        });
+        Some(Arc::clone(own))
     }
 
     /// Whether the policy does nothing, so that there is one attempt and no more.

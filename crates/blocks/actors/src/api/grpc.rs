@@ -2,7 +2,7 @@
 
 use super::{
     codes,
-    operation::{self, Invocation, hosting, is_upsert, of_store, recoded, to_headers},
+    operation::{self, Invocation, hosting, is_upsert, of_store, to_headers},
     store,
     stream::{any, subscribe},
     times::{self, Written},
@@ -76,9 +76,7 @@ async fn get(
 ) -> Answer<pb::GetActorStateResponse> {
     let pb::GetActorStateRequest { actor_type, actor_id, key } = request.into_inner();
     let found =
-        store::open(&x.host, &x.trace, (&actor_type, &actor_id))?.get(&key, x.deadline).await;
-    let found =
-        found.map_err(|fault| recoded(&codes::STATE_GET, "error getting actor state", &fault))?;
+        operation::get(&x.host, &x.trace, (&actor_type, &actor_id), &key, x.deadline).await?;
     let expiry = found
         .as_ref()
         .and_then(|item| Some((names::TTL_EXPIRE_TIME.to_owned(), rfc3339(item.expires_at?))));

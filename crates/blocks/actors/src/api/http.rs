@@ -1,9 +1,8 @@
 //! Actors over HTTP.
 
 use super::{
-    codes,
     messages::{ActorChange, ActorOperation, ActorReminder, ActorSchedule},
-    operation::{self, Invocation, is_upsert, recoded, to_headers},
+    operation::{self, Invocation, is_upsert, to_headers},
     store,
     times::{self, Written},
 };
@@ -137,9 +136,7 @@ async fn get(
     request: Request<'_, GetActorState>,
 ) -> Result<Option<WithHeaders<Content>>, Fault> {
     let ([actor_type, id, _], key) = (request.path()?, x.path_after(5)?);
-    let found = store::open(x.host, x.trace, (&actor_type, &id))?.get(&key, x.deadline).await;
-    let found =
-        found.map_err(|fault| recoded(&codes::STATE_GET, "error getting actor state", &fault))?;
+    let found = operation::get(x.host, x.trace, (&actor_type, &id), &key, x.deadline).await?;
     Ok(found.filter(|item| !item.data.is_empty()).map(|item| {
         let mut answer = WithHeaders::new(Content { data: item.data, media_type: None });
         item.expires_at.into_iter().for_each(|at| {

@@ -282,6 +282,10 @@ impl HttpApp {
         if let Some(chain) = HeaderValue::from_str(chain).ok().filter(|it| !it.is_empty()) {
             sent.headers_mut().insert(CHAIN_HEADER, chain);
         }
+        // Only a handler that passes its chain on shows that a call is its own.
+        if matches!(request, Request::Method(call) if !call.chain.is_empty()) {
+            sent.extensions_mut().insert(outrigger_calls::marks::Nested);
+        }
         let timeouts = Timeouts::stream(Duration::MAX);
         let response = match request {
             Request::Method(call) if call.method == NO_METHOD => {

@@ -10,6 +10,7 @@
 //! | `http_app.rs`, `stream.rs` | the callbacks of an HTTP app, and of one that opens a gRPC stream |
 
 pub(crate) mod codes;
+mod fence;
 mod grpc;
 pub mod http;
 mod http_app;
@@ -18,6 +19,7 @@ mod operation;
 pub mod operator;
 pub(crate) mod problems;
 pub(crate) mod service;
+mod shared_keys;
 mod store;
 mod stream;
 mod times;

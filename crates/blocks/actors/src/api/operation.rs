@@ -1,6 +1,8 @@
 //! The operations that HTTP and gRPC share.
 
-use super::{CHAIN_HEADER, codes, service::Service, times::Written};
+use super::{
+    CHAIN_HEADER, codes, fence, service::Service, shared_keys::SharedKeys, store, times::Written,
+};
 use crate::{ActorError, Call, Cause, Header, Ownership, Reply, Setting, Timer, tables::TYPES};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -16,7 +18,7 @@ use outrigger_server::{
     names,
     trace::Trace,
 };
-use outrigger_state::{Change, api::Scope};
+use outrigger_state::{Change, Item, api::Scope};
 use std::{sync::Arc, time::Duration};
 use tonic::Code;
 
@@ -253,11 +255,31 @@ pub(super) fn refused_save(host: &Host, actor: Actor<'_>, fault: Fault) -> Fault
     fault
 }
 
+/// Reads one key of an actor.
+pub(super) async fn get(
+    host: &Host,
+    trace: &Trace,
+    actor: Actor<'_>,
+    key: &str,
+    deadline: Deadline,
+) -> Result<Option<Item>, Fault> {
+    let scope = store::open(host, trace, actor)?;
+    if key == fence::KEY {
+        return Ok(None);
+    }
+    SharedKeys::of_read(&scope.physical(key)).claim(host, actor, deadline).await?;
+    if scope.has_external_conditions() {
+        Box::pin(fence::before_read(host, trace, actor, deadline)).await?;
+    }
+    let found = scope.get(key, deadline).await;
+    found.map_err(|fault| recoded(&codes::STATE_GET, "error getting actor state", &fault))
+}
+
 pub(super) async fn save(
     host: &Host,
     scope: Scope<'_>,
     actor: Actor<'_>,
-    changes: Vec<Change>,
+    mut changes: Vec<Change>,
     mut fences: Vec<Fence>,
     deadline: Deadline,
 ) -> Result<(), Fault> {
@@ -274,6 +296,13 @@ pub(super) async fn save(
             held.map(|(is_owned, _)| is_owned)
                 .map_err(|fault| Fault::new(&codes::STATE_SAVE, format!("{what}: {fault}")))
         };
+        let shared_keys = SharedKeys::of_save(&changes);
+        shared_keys.claim(host, actor, deadline).await?;
+        if scope.has_external_conditions() && !changes.is_empty() {
+            let condition =
+                Box::pin(fence::condition(host, &scope, actor, &changes, deadline)).await;
+            changes.push(condition.map_err(|fault| recoded(&codes::STATE_SAVE, what, &fault))?);
+        }
         let (slot, unchanged) = match &ownership {
             // Another system cannot check the condition in its commit.
             _ if !scope.is_in(space) => {
@@ -288,7 +317,11 @@ pub(super) async fn save(
                 Err(recoded(&codes::STATE_SAVE, what, &fault).with_effect(Effect::Unknown))
             }
             Err(_) if is_owned().await == Ok(false) => Err(replaced()),
-            result => result.map_err(|fault| recoded(&codes::STATE_SAVE, what, &fault)),
+            Err(fault) => Err(recoded(&codes::STATE_SAVE, what, &fault)),
+            Ok(()) => {
+                shared_keys.release(host).await;
+                Ok(())
+            }
         }
     };
     let written = actors

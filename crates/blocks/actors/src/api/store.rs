@@ -19,7 +19,7 @@ use std::{sync::Mutex, time::Duration};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What actors must know of the state store of its name.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct StoreFacts {
     /// Whether it has `actorStateStore`.
     pub is_for_actors: bool,

@@ -16,6 +16,7 @@ mod observed;
 mod operation;
 pub(crate) mod problems;
 pub mod pull;
+pub(crate) mod queues;
 pub(crate) mod readers;
 mod schema_check;
 pub mod topics;

@@ -62,7 +62,7 @@ impl AnyBroker {
         Box::pin(publish(&**world, topic, messages, send, refusals))
     }
 
-    fn outgoing(&self) -> Option<&Outgoing> {
+    pub(crate) fn outgoing(&self) -> Option<&Outgoing> {
         let Self::External(external) = self else { return None };
         Some(&external.stored.as_ref()?.outgoing)
     }

@@ -17,11 +17,12 @@ use crate::{
     AnyBroker, Batch, Broker, Consumer, Delivery, IllegalName, NewMessage, PublishError,
     StoreError, StoredIn, SubscribeError, SubscribeOptions, Verdict,
     publish::check_name,
+    survey,
     tables::{RELAY_QUEUES, RelayQueue},
 };
 use futures_util::future::join_all;
-use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, within};
-use outrigger_keyspace::{Direction, Space, TransactError, Tx, Write};
+use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, Wall, within};
+use outrigger_keyspace::{Direction, Level, Space, TransactError, Tx, Write};
 use outrigger_resilience::Backoff;
 use outrigger_work::{RETRY_DELAY, until_done};
 use std::{
@@ -58,6 +59,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from
 /// Forwards the messages of one app to another broker, until it is dropped.
 pub struct Relay {
     broker: Arc<Broker>,
+    app: String,
     /// The topic of the other broker.
     topic: String,
     /// The queue of `topic`, once the store has told it.
@@ -125,6 +127,7 @@ impl Relay {
     ) -> Result<Self, IllegalName> {
         check_name("topic", topic)?;
         let (here, app, own) = (Arc::clone(&broker), app.to_owned(), topic.to_owned());
+        let owner = app.clone();
         let (known, queue) = watch::channel(None);
         let relaying = async move {
             let world = here.shared.space.world();
@@ -135,7 +138,7 @@ impl Relay {
                 .await;
         };
         let tasks = vec![broker.shared.space.world().spawn(WHAT, Box::pin(relaying))];
-        Ok(Self { broker, topic: topic.to_owned(), queue, tasks })
+        Ok(Self { broker, app: owner, topic: topic.to_owned(), queue, tasks })
     }
 
     /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
@@ -148,6 +151,23 @@ impl Relay {
             ended.run_until_cancelled(relay(&broker, &topic, forwarder)).await;
         };
         self.tasks.push(world.spawn(WHAT, Box::pin(relaying)));
+    }
+
+    /// Whether it has yet to forward a message from `time` or earlier, or a delayed one.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn has_messages_from(&self, time: Wall) -> Result<bool, StoreError> {
+        let own = queues(&self.broker, (&self.app, &self.topic)).await?;
+        let snapshot = self.broker.space().snapshot(Level::Linearizable).await?;
+        for group in survey::groups(&*snapshot, Some(self.broker.name())).await? {
+            if own.values().any(|queue| *queue == group.topic)
+                && group.has_event_from(&*snapshot, time).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(self.broker.shared.delayed.has_messages().await?)
     }
 
     /// Whether [`Relay::plan`] can be part of a commit in `space`.

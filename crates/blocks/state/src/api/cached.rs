@@ -34,7 +34,7 @@ const PATIENCE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_s
 /// A cache of the state store that its settings name.
 #[derive(Debug)]
 pub struct CachedComponent {
-    space: Space,
+    pub(super) space: Space,
     settings: CacheSettings,
     /// It starts once the component is in use, so a reload that is refused flushes nothing.
     running: OnceLock<(Arc<Cache>, CacheMetrics)>,
@@ -118,9 +118,12 @@ impl StateStore<'_> {
         (operation, keys): (&'static str, &[String]),
         deadline: Deadline,
     ) -> Result<Result<(Vec<Option<Item>>, u64), GetError>, GaveUp> {
+        let shard = || self.shard_policy(keys.iter().map(String::as_str));
         let Some((cache, metrics)) = self.cache() else {
             return self
-                .run(operation, deadline, read_class, |_| self.store().read(keys, self.oldest))
+                .run(operation, shard(), deadline, read_class, |_| {
+                    self.store().read(keys, self.oldest)
+                })
                 .await;
         };
         let is_bypassed = self.needs_fresh_values();
@@ -138,7 +141,7 @@ impl StateStore<'_> {
             };
             Ok((items?, 0))
         };
-        Box::pin(self.run(operation, deadline, read_class, reading)).await
+        Box::pin(self.run(operation, shard(), deadline, read_class, reading)).await
     }
 
     /// Like [`StateStore::write`], through the cache or into it.

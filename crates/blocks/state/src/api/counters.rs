@@ -2,29 +2,22 @@
 
 use super::{
     StateComponent,
+    additions::Increment,
     answers::AtRevision,
     codes,
     fences::refuse_fences,
-    operation::{StateStore, WriteKind, apply_class, find, read_class},
+    operation::{StateStore, find, read_class},
 };
-use crate::{
-    AnyStore, ApplyError, Change, Delete, Tally,
-    counter::{Additions, Striped, stripes},
-    hot_keys::HotKeys,
-};
-use outrigger_coordination::Fence;
-use outrigger_kernel::Deadline;
-use outrigger_keyspace::Write;
+use crate::{Tally, hot_keys::HotKeys};
 use outrigger_server::{
-    errors::{Effect, Fault},
+    clock,
+    errors::{Effect, Fault, malformed},
     http::{
         Exchange, Request,
         answer::{Empty, Json, WithHeaders},
     },
     idempotency::{RequestKey, once},
-    names,
-    policies::OpenAttempts,
-    routes,
+    names, routes,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,12 +26,12 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-const ADD: WriteKind = WriteKind("add", &codes::STATE_SAVE, "change a counter in state store");
 /// How many of the hottest keys are returned.
 const HOT_KEYS_SHOWN: usize = 50;
 
 routes! {
-    /// Adds to a counter. The response has the header `outrigger-already-done` if the inbox has seen the addition before.
+    /// Adds to a counter. With the metadata `ttlInSeconds`, a counter that has no lifetime yet begins anew after that time.
+    /// The response has the header `outrigger-already-done` if the inbox has seen the addition before.
     AddToCounter: App POST ALPHA1 "counters/{store}/{key+}" {
         api: "state",
         headers: ["If-Fence", "Idempotency-Key"],
@@ -117,63 +110,6 @@ impl StateStore<'_> {
             (all.entry(Arc::clone(&self.component.name)).or_default(), self.host().world.mono());
         keys.for_each(|key| hot.count(key, is_write, now));
     }
-
-    /// Adds `delta` to the counter with this physical key, if the key of `marker` is absent. Only an embedded store takes `fences`.
-    async fn add(
-        &self,
-        key: String,
-        delta: i64,
-        mut marker: Vec<Change>,
-        fences: Vec<Fence>,
-        deadline: Deadline,
-    ) -> Result<(), Fault> {
-        let (host, component) = (self.host(), &*self.component);
-        let store = match &component.store {
-            AnyStore::Embedded(store) => {
-                let key = store
-                    .counter_row(&component.name, &key)
-                    .map_err(|why| self.illegal_key("", &why))?;
-                return self
-                    .apply_with(ADD, marker, fences, vec![Write::Add { key, delta }], deadline)
-                    .await;
-            }
-            AnyStore::External(store) => store,
-        };
-        let needed = if marker.is_empty() { &["ETAG"][..] } else { &["ETAG", "TRANSACTIONAL"] };
-        if let Some(lacking) = needed.iter().find(|it| !store.capabilities().contains(it)) {
-            let message = format!(
-                "state store {} lacks the capability {lacking}, which this addition needs",
-                component.name
-            );
-            return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
-        }
-        self.encrypt(ADD, &mut marker)?;
-        let (world, store, encryption) =
-            (Arc::clone(&host.world), component.store.clone(), component.encryption.clone());
-        let (counter, attempts) =
-            (&Striped { world, store, encryption, key }, &OpenAttempts::default());
-        let marker = marker.first();
-        let adding = |deadline| async move {
-            if let Some(mark) = &self.mark {
-                mark.before_write(deadline).await?;
-            }
-            attempts.begin();
-            let result = match marker {
-                Some(_) => counter.add(delta, marker, deadline).await,
-                None => {
-                    host.part()
-                        .get_or_init(Arc::<Additions>::default)
-                        .add((&component.name, counter), delta, deadline)
-                        .await
-                }
-            };
-            attempts.end(result.as_ref().err().is_none_or(ApplyError::may_have_effect));
-            result
-        };
-        let result: Result<Result<(), ApplyError>, _> =
-            self.run(ADD.0, deadline, apply_class, adding).await;
-        self.written(ADD, result).map_err(|fault| attempts.overall(fault))
-    }
 }
 
 async fn add(
@@ -189,16 +125,18 @@ async fn add(
     }
     let fences = store.fences_of(x)?;
     let metadata = x.metadata();
+    let lifetime =
+        clock::lifetime(super::inbox::entry(&metadata, names::TTL_IN_SECONDS).unwrap_or_default())
+            .map_err(|why| malformed(&why))?;
     let id = inbox_id.as_deref().or(super::inbox::entry(&metadata, names::INBOX_ID));
     let id = id.filter(|id| !id.is_empty()).map(|id| format!("{}:{key}:{id}", key.len()));
     let marker = id.map(|id| store.marker(&id, Some(&physical), &metadata)).transpose()?;
     let (mut answer, store) = (WithHeaders::new(Empty), &store);
     let duplicate = &mut answer;
     let change = |deadline| async move {
-        let (key, change) = marker.unzip();
-        let result =
-            Box::pin(store.add(physical, add, change.into_iter().collect(), fences, deadline))
-                .await;
+        let (key, marker) = marker.unzip();
+        let increment = Increment { key: physical, delta: add, lifetime, marker, fences };
+        let result = Box::pin(store.add(increment, deadline)).await;
         if store.is_duplicate(key.as_deref(), result, deadline).await? {
             duplicate.set(http::HeaderName::from_static(names::ALREADY_DONE), "true");
         }
@@ -222,7 +160,8 @@ async fn get(
     let sum = |_| async {
         Ok((Tally::read((store.store(), name), encryption, &physical).await?.value.unwrap_or(0), 0))
     };
-    let result = store.run("get", x.deadline, read_class, sum).await;
+    let result =
+        store.run("get", store.shard_policy([&*physical]), x.deadline, read_class, sum).await;
     let value =
         store.read(result, &codes::STATE_GET, format_args!("get the counter {key} from"))?;
     Ok(AtRevision::of(&store, Json(Counter { value })))
@@ -234,12 +173,9 @@ async fn delete(
 ) -> Result<AtRevision<Empty>, Fault> {
     let [store, key] = x.name_and_key()?;
     let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers).without_cache();
-    let (physical, mut also) = (store.physical(&key)?, Vec::new());
-    let changes = stripes(&physical).map(|key| Change::Delete(Delete::new(key))).collect();
-    if let AnyStore::Embedded(embedded) = &store.component.store {
-        let key = embedded.counter_row(&store.component.name, &physical);
-        also.push(Write::Delete { key: key.map_err(|why| store.illegal_key("", &why))? });
-    }
+    let deletion =
+        Tally::deletion((&store.component.store, &store.component.name), &store.physical(&key)?);
+    let (changes, also) = deletion.map_err(|why| store.illegal_key("", &why))?;
     let fences = store.fences_of(x)?;
     let change =
         |deadline| store.apply_with(super::operation::DELETE, changes, fences, also, deadline);

@@ -7,7 +7,7 @@ use super::{
     operation::{StateStore, WriteOptions},
     outbox::Transaction,
 };
-use crate::{AnyStore, Change, Concurrency, Consistency};
+use crate::{AnyStore, Change, Concurrency, Consistency, StoredKey};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::Deadline;
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 /// How long an id is kept by default, in seconds: a week, as long as a topic without groups keeps its events.
 const DEFAULT_TTL: &str = "604800";
 /// What the key of an id begins with, and its value.
-pub(super) const PREFIX: &str = "inbox:";
+pub(super) const PREFIX: &str = StoredKey::INBOX;
 const MARKER: &[u8] = b"true";
 
 impl Transaction<'_> {

@@ -1,5 +1,6 @@
 //! State stores over HTTP and gRPC.
 
+mod additions;
 pub mod answers;
 pub(crate) mod cached;
 pub(crate) mod codes;
@@ -15,6 +16,7 @@ mod outbox;
 mod outbox_publisher;
 pub(crate) mod pending;
 pub(crate) mod problems;
+pub(crate) mod queues;
 mod scope;
 mod search;
 mod telemetry;

@@ -1,6 +1,7 @@
 //! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
 
 mod faults;
+mod shards;
 
 pub(super) use faults::{apply_class, item_error, read_class};
 
@@ -29,6 +30,7 @@ use outrigger_server::{
     trace::Trace,
 };
 use outrigger_work::idempotency::Receipt;
+use shards::ShardPolicy;
 use std::{
     collections::BTreeMap,
     fmt,
@@ -427,7 +429,8 @@ impl StateStore<'_> {
         Box::pin(async move { self.pending.pass(self.host, store, &physical, deadline).await })
     }
 
-    /// Reads several keys in one snapshot, in the order asked for. A value that cannot be decrypted is an error of its key.
+    /// Reads several keys in one snapshot, in the order asked for. A value that cannot be decrypted, or whose shard is away, is an
+    /// error of its key.
     pub(super) async fn get_many(
         &self,
         keys: &[String],
@@ -435,8 +438,8 @@ impl StateStore<'_> {
     ) -> Result<Vec<Result<Option<Item>, Fault>>, Fault> {
         self.count_metadata(self.request_bytes.saturating_mul(keys.len()))?;
         let physical = keys.iter().map(|key| self.physical(key)).collect::<Result<Vec<_>, _>>()?;
-        let items = self.fetch(&physical, None, deadline).await?;
-        Ok(keys.iter().zip(items).map(|(key, item)| self.decrypt(key, item)).collect())
+        let items = self.fetch_by_shard(&physical, deadline).await?;
+        Ok(keys.iter().zip(items).map(|(key, item)| self.decrypt(key, item?)).collect())
     }
 
     pub(super) fn decrypt(&self, key: &str, stored: Option<Item>) -> Result<Option<Item>, Fault> {
@@ -561,6 +564,7 @@ impl StateStore<'_> {
         }
         let operation = kind.0;
         self.encrypt(kind, &mut changes)?;
+        let shard = self.shard_policy(changes.iter().map(Change::key));
         let (once, attempts) = (self.component.outbound.is_idle(), &OpenAttempts::default());
         let applying = |deadline| {
             let (changes, also) = if once {
@@ -592,7 +596,7 @@ impl StateStore<'_> {
                 result
             }
         };
-        let result = self.run(operation, deadline, apply_class, applying).await;
+        let result = self.run(operation, shard, deadline, apply_class, applying).await;
         let revision = self.written(kind, result).map_err(|fault| attempts.overall(fault))?;
         self.revision.store(revision, Ordering::Relaxed);
         Ok(())
@@ -627,6 +631,7 @@ impl StateStore<'_> {
     pub(super) async fn run<T, E: fmt::Display, F>(
         &self,
         operation: &'static str,
+        shard: Option<ShardPolicy>,
         deadline: Deadline,
         class: fn(&Result<T, E>) -> Class,
         attempt: impl FnMut(Deadline) -> F,
@@ -635,13 +640,18 @@ impl StateStore<'_> {
         F: Future<Output = Result<T, E>>,
     {
         let Self { host, component, .. } = self;
-        let target = ("Statestore", &*component.name);
+        let (policy, name) = shard
+            .as_ref()
+            .map_or((&component.outbound, &*component.name), |it| (&*it.policy, &*it.name));
         let started = host.world.mono();
-        let result = component.outbound.run(host, target, deadline, class, attempt).await;
+        let result = policy.run(host, ("Statestore", name), deadline, class, attempt).await;
         let ok = matches!(result, Ok(Ok(_)));
         if ok {
             // An app that can use the store again must not find it listed as away.
-            host.component_answered(target.1, matches!(operation, "get" | "bulk_get" | "list"));
+            host.component_answered(
+                &component.name,
+                matches!(operation, "get" | "bulk_get" | "list"),
+            );
         }
         let failure: Option<&dyn fmt::Display> = match &result {
             Err(gave_up) => Some(gave_up),

@@ -115,7 +115,9 @@ impl<'a> Transaction<'a> {
                 "the projection of key {key} has no matching operation that sets the key"
             )));
         }
-        let Some(outbox) = store.outbox().filter(|_| !events.is_empty()) else {
+        // A cache that writes back refuses the transaction, and says why.
+        let Some(outbox) = store.outbox().filter(|_| !events.is_empty() && !store.writes_back())
+        else {
             return store.apply_with(TRANSACT, changes, fences, also, deadline).await;
         };
         let topic = Topic::find(store.host(), &outbox.pubsub, &outbox.topic)?;

@@ -48,6 +48,30 @@ impl<'a> Scope<'a> {
         self.0.space().is_some_and(|own| Arc::ptr_eq(own.engine(), space.engine()))
     }
 
+    /// Whether it is in Redis or PostgreSQL, where one of its keys can be a condition for writing others.
+    #[must_use]
+    pub fn has_external_conditions(&self) -> bool {
+        matches!(self.0.store(), AnyStore::External(store) if store.guarded().is_some())
+    }
+
+    /// The form of `key` in the store.
+    #[must_use]
+    pub fn physical(&self, key: &str) -> String {
+        self.0.key_start() + key
+    }
+
+    /// The etag of `key`, even if its value cannot be decrypted.
+    ///
+    /// # Errors
+    /// As the state API.
+    pub fn etag<'f>(
+        &'f self,
+        key: &'f str,
+        deadline: Deadline,
+    ) -> BoxFuture<'f, Result<Option<String>, Fault>> {
+        Box::pin(async move { Ok(self.0.get_stored(key, deadline).await?.map(|item| item.etag)) })
+    }
+
     /// Reads one key.
     ///
     /// # Errors

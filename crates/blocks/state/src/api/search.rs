@@ -245,7 +245,7 @@ impl<'a> Search<'a> {
         let (store, start) = (self.store, self.store.key_start());
         let prefix = format!("{start}{}", self.prefix);
         let listing = |_| async { Ok((store.store().list(&prefix, after, step).await?, 0)) };
-        let result = store.run("list", self.deadline, read_class, listing).await;
+        let result = store.run("list", None, self.deadline, read_class, listing).await;
         let page = store.read(result, &codes::STATE_QUERY, "list the keys of")?;
         self.spent.requests += 1;
         self.spent.entries += page.entries.len();

@@ -5,7 +5,8 @@
 
 use super::{CLOSING_MAX, Cache, CacheSettings, TRUSTED_FOR};
 use crate::{
-    AnyStore, ApplyError, Change, Concurrency, Delete, IllegalKey, Item, OPERATIONS_MAX, Set, Ttl,
+    AnyStore, ApplyError, Change, Concurrency, Delete, IllegalKey, Item, OPERATIONS_MAX, Refusal,
+    Set, Ttl,
     apply::expiry,
     tables::{FLUSHED, FLUSHING, Flushed, Flushing, PENDING, PendingWrite, Tail, WRITTEN},
 };
@@ -133,7 +134,12 @@ impl Cache {
             }
             writes.push(Write::Put {
                 key,
-                value: PendingWrite::of(change, now).encode_record(),
+                value: PendingWrite {
+                    store: store.clone(),
+                    place: self.place(),
+                    ..PendingWrite::of(change, now)
+                }
+                .encode_record(),
                 expires_at: None,
             });
         }
@@ -347,7 +353,11 @@ impl Cache {
         let (mut changes, mut flushed) = (Vec::new(), Vec::new());
         for (((key, stored), row), found) in keys.iter().zip(stored).zip(rows).zip(found) {
             let Some(found) = found else { continue };
-            changes.extend(self.change(key, PENDING.decode(found.bytes)?.item(now), stored, now));
+            let write = PENDING.decode(found.bytes)?;
+            if let Err(refusal) = self.check_destination(&write) {
+                return Ok(Err(ApplyError::Refused(refusal)));
+            }
+            changes.extend(self.change(key, write.item(now), stored, now));
             flushed.push((row, found.revision));
         }
         if let Some(mark) = &self.mark
@@ -388,6 +398,27 @@ impl Cache {
             Ok(())
         };
         self.fenced(fence, remove).await.map(Ok)
+    }
+
+    fn place(&self) -> Option<u64> {
+        let AnyStore::External(store) = &self.store else { return None };
+        store.location().map(|it| xxhash_rust::xxh3::xxh3_64(it.as_bytes()))
+    }
+
+    /// Refuses a write that was accepted for another store than the cache names now.
+    fn check_destination(
+        &self,
+        PendingWrite { store, place, .. }: &PendingWrite,
+    ) -> Result<(), Refusal> {
+        if store.is_empty()
+            || *store == self.settings.store
+            || place.is_some() && *place == self.place()
+        {
+            return Ok(());
+        }
+        Err(Refusal::unsupported(format!(
+            "it was written for the store {store}: let the cache name that until it is flushed"
+        )))
     }
 
     /// The change from `stored` to `wanted`.
@@ -443,6 +474,7 @@ impl PendingWrite {
             content_type,
             expires_at_ms: expiry(ttl, now).map(|at| at.0),
             at_ms: now.0,
+            ..Self::default()
         }
     }
 

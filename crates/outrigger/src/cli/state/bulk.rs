@@ -16,19 +16,16 @@ use outrigger_node::{
     state_stores::OpenStateStore,
 };
 use outrigger_state::{
-    AnyStore, ApplyError, Change, Concurrency, EncryptionMark, GetError, Item, Listed, Listing,
-    Set, Ttl,
+    AnyStore, ApplyError, Change, Concurrency, EncryptionMark, Item, Listed, Listing, Set, Ttl,
 };
 use std::{sync::Arc, time::Duration};
 
-/// Number of entries that are compared and written together.
-const PAGE: usize = 200;
 /// Maximum attempts for a page whose entries apps keep changing.
 pub(super) const ATTEMPTS_MAX: u32 = 20;
 /// How often progress is reported.
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// Timeout for writing a page.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs `work` with a node that serves no app, and the settings of the app that `flags` describe.
 pub(super) async fn with_node<T>(
@@ -54,17 +51,7 @@ pub(super) async fn list(
     prefix: &str,
     after: Option<&str>,
 ) -> Result<Listing, Failure> {
-    let mut limit = PAGE;
-    loop {
-        match store.store.list(prefix, after, limit).await {
-            Err(GetError::AnswerTooLarge) if limit > 1 => limit = limit.div_ceil(4),
-            Err(error) => return Err(failed(name, "read", &error)),
-            Ok(mut page) => {
-                page.entries.retain(|entry| !EncryptionMark::owns(&entry.key));
-                return Ok(page);
-            }
-        }
-    }
+    store.store.page(prefix, after).await.map_err(|error| failed(name, "read", &error))
 }
 
 /// Records in the store of the component `name` that it is encrypted. Without a primary key, removes that record.

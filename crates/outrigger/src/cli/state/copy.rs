@@ -1,44 +1,39 @@
-//! `outrigger state copy FROM TO`: all entries of one store into another, while runtimes use both.
+//! `outrigger state copy FROM TO`: makes one store equal to another, while runtimes use both.
 //!
 //! Only differing entries are written, so an interrupted copy can be resumed, and a second copy transfers later
-//! changes. Each write is conditional on the etag read from the target: if an app changes the entry meanwhile, it is
-//! compared again. Values are decrypted with the keys of the source, and encrypted with those of the target.
+//! changes. Each write is conditional on the etag read from the target, and is read back. Values are decrypted with the keys of the
+//! source, and encrypted with those of the target. A counter is one entry, whatever its parts are in either store.
 //!
-//! A counter is one entry, whatever its stripes are in either store.
+//! | file | what |
+//! |---|---|
+//! | `passes.rs` | the passes over both stores, and what becomes of each kind of key |
+//! | `entries.rs` | copying and deleting values and counters |
+//! | `journal.rs` | what earlier runs have written, to tell that from the writes of apps |
 
-use super::bulk::{
-    ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, update_mark, with_node, write,
-};
-use futures_util::future::try_join_all;
+mod entries;
+mod journal;
+mod passes;
+
+use super::bulk::{update_mark, with_node};
+use journal::Journal;
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
     output::{self, OutputArgs},
 };
-use outrigger_kernel::{TokioWorld, World};
-use outrigger_node::{
-    settings::flags::Flags,
-    state_stores::{OpenStateStore, app_of_actor},
-};
-use outrigger_resources::json::Json;
-use outrigger_state::{
-    AnyStore, Change, Concurrency, Item, KEY_SEPARATOR, Listed, Tally, api::OutboxPublisher,
-    counter_of, has_pending_write,
-};
+use outrigger_kernel::{Mono, TokioWorld, World};
+use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
+use outrigger_state::{AnyStore, KEY_SEPARATOR, has_pending_write};
+use serde::Serialize;
 use serde_json::json;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    process::ExitCode,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, process::ExitCode, sync::Arc};
 
 /// Prefix of a component name that selects the component's entries in the embedded store.
 const EMBEDDED: &str = "embedded:";
-const COUNTERS_AT_ONCE: usize = 16;
 
 /// Copy all entries of one state store to another, while apps use them.
 ///
-/// Run it again to resume after an interruption, or to copy later changes: it writes only entries that differ.
+/// Run it again to resume after an interruption, or to copy later changes and deletions: it writes only entries that differ.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CopyArgs {
     /// The component to copy from; embedded:NAME for the entries of the component NAME in the embedded store.
@@ -51,10 +46,56 @@ pub(super) struct CopyArgs {
     /// Leave entries alone that the target has already, whatever their value.
     #[arg(long)]
     keep_existing: bool,
+    /// Also replace the entries that have changed in the target since they were copied.
+    #[arg(long, conflicts_with = "keep_existing")]
+    overwrite: bool,
+    /// Delete all entries of the target that the source lacks, under the key prefixes that the source has.
+    #[arg(long, conflicts_with = "keep_existing")]
+    prune: bool,
+    /// Succeed although the source has sets, maps or waiting events, which are not copied.
+    #[arg(long)]
+    partial: bool,
     #[command(flatten)]
     output: OutputArgs,
     #[command(flatten)]
     flags: Flags,
+}
+
+/// What has become of the entries.
+#[derive(Clone, Debug, Default, Serialize)]
+struct Counts {
+    read: u64,
+    written: u64,
+    same: u64,
+    kept: u64,
+    deleted: u64,
+    /// Those that only the target has, and that stay.
+    extra: u64,
+    bytes: u64,
+    /// Those that have changed in the target since they were copied, and the first of them.
+    #[serde(skip)]
+    newer: Option<(u64, String)>,
+}
+
+struct Copy<'a> {
+    args: &'a CopyArgs,
+    source: &'a OpenStateStore,
+    target: &'a OpenStateStore,
+    journal: Journal,
+    world: Arc<TokioWorld>,
+    /// What the keys that are copied begin with.
+    prefix: &'a str,
+    counts: Counts,
+    reported_at: Mono,
+    /// The key prefixes of what was copied, as the target has them. The keys of other apps there are not touched.
+    prefixes: BTreeSet<String>,
+    counters_seen: BTreeSet<String>,
+    /// Some keys of events that wait in the source. They are not copied, since both stores would publish them.
+    waiting: Vec<String>,
+    /// The apps whose actors are not copied.
+    left_out: BTreeSet<String>,
+    /// Whether actors of the named app have been copied.
+    has_actors: bool,
 }
 
 pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
@@ -77,51 +118,64 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             output::note("Writes wait in a cache. They are copied only once they are flushed.");
         }
         let mut copy = Copy {
-            prefix: only_prefix([&target.store, &source.store]),
+            journal: Journal::open(node, &args, &source, &target).await?,
+            prefix: &only_prefix([&target.store, &source.store]),
             args: &args,
-            source,
-            target,
+            source: &source,
+            target: &target,
+            reported_at: world.mono(),
             world,
             counts: Counts::default(),
+            prefixes: BTreeSet::new(),
             counters_seen: BTreeSet::new(),
+            waiting: Vec::new(),
             left_out: BTreeSet::new(),
             has_actors: false,
         };
-        copy.all().await?;
-        copy.embedded_counters().await?;
-        if !args.dry_run && copy.counts.read > 0 && copy.target.encryption.primary.is_some() {
-            let name = to.trim_start_matches(EMBEDDED);
-            update_mark(&copy.target, name, Arc::clone(&copy.world) as _).await?;
+        Box::pin(copy.pass_over_source()).await?;
+        if !args.dry_run && copy.counts.read > 0 && target.encryption.primary.is_some() {
+            update_mark(&target, to.trim_start_matches(EMBEDDED), Arc::clone(&copy.world) as _)
+                .await?;
         }
+        copy.refuse_newer()?;
+        if copy.counts.kept == 0 {
+            copy.journal.mark_complete().await?;
+        }
+        Box::pin(copy.pass_over_target()).await?;
         copy.note_actors(&app.id);
+        copy.refuse_partial().await?;
         Ok((copy.counts, Vec::from_iter(copy.left_out)))
     });
-    let (Counts { read, written, same, kept, bytes, waiting }, left_out) = copied.await?;
-    if waiting > 0 {
-        output::note(&format!(
-            "The events of {waiting} transactions wait in {from}, and are not copied. Keep it in use until they are published."
-        ));
-    }
-    let verb = if args.dry_run { "would be copied" } else { "copied" };
-    let mut last_report =
-        format!("{written} of {read} entries {verb} from {from} to {to} ({bytes} bytes)");
-    if same > 0 {
-        last_report.push_str(&format!("; {same} were there already"));
-    }
-    if kept > 0 {
-        last_report.push_str(&format!("; {kept} were left as the target has them"));
+    let (counts, left_out) = copied.await?;
+    report(&args, &counts, &left_out);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn report(args: &CopyArgs, counts: &Counts, left_out: &[String]) {
+    let CopyArgs { from, to, .. } = args;
+    let Counts { read, written, bytes, .. } = counts;
+    let would = if args.dry_run { "would be " } else { "" };
+    let mut text =
+        format!("{written} of {read} entries {would}copied from {from} to {to} ({bytes} bytes)");
+    for (count, what) in [
+        (counts.same, "were there already"),
+        (counts.kept, "were left as the target has them"),
+        (counts.deleted, &format!("{would}deleted")),
+        (counts.extra, "are only in the target, and stay without --prune"),
+    ] {
+        if count > 0 {
+            text.push_str(&format!("; {count} {what}"));
+        }
     }
     if !left_out.is_empty() {
         let apps = left_out.join(", ");
-        last_report.push_str(&format!("; the actors of {apps} are NOT copied: each app needs a run with its NAMESPACE and --app-id"));
+        text.push_str(&format!("; the actors of {apps} are NOT copied: each app needs a run with its NAMESPACE and --app-id"));
     }
-    output::done(
-        args.output.format(),
-        &last_report,
-        "written",
-        &json!({ "from": from, "to": to, "read": read, "written": written, "same": same, "kept": kept, "bytes": bytes, "actorsLeftOut": left_out }),
-    );
-    Ok(ExitCode::SUCCESS)
+    let mut fields = json!(counts);
+    fields["from"] = json!(from);
+    fields["to"] = json!(to);
+    fields["actorsLeftOut"] = json!(left_out);
+    output::done(args.output.format(), &text, "written", &fields);
 }
 
 /// Tells what will differ between the two stores.
@@ -167,79 +221,16 @@ fn only_prefix(stores: [&AnyStore; 2]) -> String {
     prefix.unwrap_or_default()
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Counts {
-    read: u64,
-    written: u64,
-    same: u64,
-    kept: u64,
-    bytes: u64,
-    /// The transactions whose events wait in the source. They are not copied, since both stores would publish them.
-    waiting: usize,
-}
-
-struct Copy<'a> {
-    args: &'a CopyArgs,
-    source: OpenStateStore,
-    target: OpenStateStore,
-    world: Arc<TokioWorld>,
-    /// What the keys that are copied begin with.
-    prefix: String,
-    counts: Counts,
-    counters_seen: BTreeSet<String>,
-    /// The apps whose actors are not copied.
-    left_out: BTreeSet<String>,
-    /// Whether actors of the named app have been copied.
-    has_actors: bool,
-}
-
 impl Copy<'_> {
-    async fn all(&mut self) -> Result<(), Failure> {
-        let (mut after, mut has_ids) = (None, self.args.dry_run);
-        let mut last_report = self.world.mono();
-        loop {
-            let mut page =
-                list(&self.source, &self.args.from, &self.prefix, after.as_deref()).await?;
-            let of_outbox = page.entries.extract_if(.., |entry| OutboxPublisher::owns(&entry.key));
-            self.counts.waiting += of_outbox.filter(|it| !it.item.data.starts_with(b"{")).count();
-            let stripes = page.entries.extract_if(.., |entry| counter_of(&entry.key).is_some());
-            let counters = stripes.filter_map(|entry| counter_of(&entry.key).map(str::to_owned));
-            self.counters(counters.collect()).await?;
-            page.entries.retain(|entry| {
-                let other = self.other_host(&entry.key);
-                self.left_out.extend(other.map(str::to_owned));
-                other.is_none()
-            });
-            self.has_actors |=
-                page.entries.iter().any(|it| self.source.actor_key(&it.key).is_some());
-            let entries = page.entries.into_iter().map(|Listed { key, item }| {
-                let item = decrypt(&self.source, &self.args.from, &key, item)?;
-                Ok((self.key_in_target(key), item))
-            });
-            let entries = entries.collect::<Result<BTreeMap<_, _>, Failure>>()?;
-            let ids = format!("{}inbox:", self.prefix);
-            if let (AnyStore::External(target), false) = (&self.target.store, has_ids)
-                && entries.keys().any(|key| key.starts_with(&ids) && target.alone(key) == key)
-            {
-                target
-                    .expect_ids_alone()
-                    .await
-                    .map_err(|error| failed(&self.args.to, "written", &error))?;
-                has_ids = true;
-            }
-            self.page(entries.into_iter().map(|(key, item)| Listed { key, item }).collect())
-                .await?;
-            let now = self.world.mono();
-            if now.since(last_report) >= PROGRESS_EVERY {
-                last_report = now;
-                let Counts { read, written, .. } = self.counts;
-                output::note(&format!("{read} entries read, {written} of them differ ..."));
-            }
-            match page.next {
-                Some(next) => after = Some(next),
-                None => return Ok(()),
-            }
-        }
+    fn refuse_newer(&self) -> Result<(), Failure> {
+        let Some((count, first)) = &self.counts.newer else { return Ok(()) };
+        let what = format!(
+            "{count} entries of {} have changed since they were copied, such as {first:.200?}, and were left as they are",
+            self.args.to
+        );
+        Err(Failure::new("OUTR-0030", Exit::Failed, what).help(
+            "if apps use that store already, the copy is done; otherwise --overwrite replaces them",
+        ))
     }
 
     /// Tells what could keep the actors of the app `id` from their copied state.
@@ -260,165 +251,5 @@ impl Copy<'_> {
                 "{id} has actors in several namespaces, which {to} does NOT keep apart. Copy each to a store of its own."
             ));
         }
-    }
-
-    /// The app whose actor has `key`, if that key is left out. To or from the embedded store, the keys of other apps' actors are:
-    /// their namespaces are not known, so they could replace the state of another actor.
-    fn other_host<'k>(&self, key: &'k str) -> Option<&'k str> {
-        let [from, to] =
-            [&self.source, &self.target].map(|it| matches!(it.store, AnyStore::Embedded(_)));
-        app_of_actor(key).filter(|_| (from || to) && self.source.actor_key(key).is_none())
-    }
-
-    /// The key of an actor names its namespace only in the embedded store, and that of an inbox id a shard key only in a store with shards.
-    fn key_in_target(&self, key: String) -> String {
-        if let Some(rest) = self.source.actor_key(&key) {
-            return format!("{}{rest}", self.target.actor_prefix);
-        }
-        match (&self.source.store, &self.target.store) {
-            (_, AnyStore::External(target)) if target.alone(&key) != key => key,
-            (AnyStore::External(source), _) => source.alone(&key).to_owned(),
-            _ => key,
-        }
-    }
-
-    /// Copies the counters that were added to in an embedded source.
-    async fn embedded_counters(&mut self) -> Result<(), Failure> {
-        let (from, mut after) = (&self.args.from, None);
-        let AnyStore::Embedded(store) = self.source.store.clone() else { return Ok(()) };
-        loop {
-            let keys = store.counters(from.trim_start_matches(EMBEDDED), after.as_deref()).await;
-            let keys = keys.map_err(|error| failed(from, "read", &error))?;
-            let Some(last) = keys.last() else { return Ok(()) };
-            after = Some(last.clone());
-            self.counters(keys.into_iter().filter(|key| key.starts_with(&self.prefix)).collect())
-                .await?;
-        }
-    }
-
-    async fn counters(&mut self, mut keys: Vec<String>) -> Result<(), Failure> {
-        keys.retain(|key| self.counters_seen.insert(key.clone()));
-        for some in keys.chunks(COUNTERS_AT_ONCE) {
-            for count in try_join_all(some.iter().map(|key| self.counter(key))).await? {
-                self.counts.read += 1;
-                *count(&mut self.counts) += 1;
-            }
-        }
-        Ok(())
-    }
-
-    /// Copies one counter, and returns the count to which it belongs.
-    async fn counter(&self, key: &str) -> Result<fn(&mut Counts) -> &mut u64, Failure> {
-        let CopyArgs { from, to, dry_run, keep_existing, .. } = self.args;
-        let read = async |open: &OpenStateStore, name: &str| {
-            let store = (&open.store, name.trim_start_matches(EMBEDDED));
-            let tally = Tally::read(store, &open.encryption, key).await;
-            tally.map_err(|error| failed(name, "read", &format!("the counter {key:?}: {error}")))
-        };
-        let value = read(&self.source, from).await?.value.unwrap_or(0);
-        for _ in 0..ATTEMPTS_MAX {
-            let found = read(&self.target, to).await?;
-            if found.value == Some(value) {
-                return Ok(|counts| &mut counts.same);
-            } else if found.value.is_some() && *keep_existing {
-                return Ok(|counts| &mut counts.kept);
-            } else if *dry_run
-                || write(&self.target, to, vec![found.set(value)], &*self.world).await?
-            {
-                return Ok(|counts| &mut counts.written);
-            }
-        }
-        Err(too_busy(to))
-    }
-
-    /// Copies one page of source entries to the target.
-    async fn page(&mut self, entries: Vec<Listed>) -> Result<(), Failure> {
-        let to = &self.args.to;
-        let keys: Vec<String> = entries.iter().map(|entry| entry.key.clone()).collect();
-        for _ in 0..ATTEMPTS_MAX {
-            let found = if keys.is_empty() {
-                Vec::new()
-            } else {
-                self.target
-                    .store
-                    .get_many(&keys)
-                    .await
-                    .map_err(|error| failed(to, "read", &error))?
-            };
-            let (mut counts, mut changes) = (self.counts, Vec::new());
-            for (entry, found) in entries.iter().zip(&found) {
-                counts.read += 1;
-                match found {
-                    Some(found) if self.is_copied(entry, found)? => counts.same += 1,
-                    Some(_) if self.args.keep_existing => counts.kept += 1,
-                    _ => {
-                        if let Some(mut change) = rewrite(entry, found.as_ref(), &*self.world) {
-                            if let Change::Set(set) = &mut change
-                                && !self.target.store.has_etags()
-                            {
-                                set.concurrency = Concurrency::LastWrite;
-                            }
-                            counts.written += 1;
-                            counts.bytes += entry.item.data.len() as u64;
-                            changes.push(change);
-                        }
-                    }
-                }
-            }
-            if self.args.dry_run || write(&self.target, to, changes, &*self.world).await? {
-                self.counts = counts;
-                return Ok(());
-            }
-        }
-        Err(too_busy(to))
-    }
-
-    /// Whether `stored`, an item of the target, has the value of `entry` and needs no encrypting.
-    fn is_copied(&self, entry: &Listed, stored: &Item) -> Result<bool, Failure> {
-        let found = decrypt(&self.target, &self.args.to, &entry.key, stored.clone())?;
-        let lacks_encryption = self.target.encryption.primary.is_some() && found == *stored;
-        Ok(is_same(&entry.item, &found) && !lacks_encryption)
-    }
-}
-
-fn too_busy(target: &str) -> Failure {
-    failed(target, "written", &"apps change its entries faster than they can be compared")
-        .help("run it again when there are fewer writes, or with --keep-existing")
-}
-
-/// Whether two items are equivalent. Some stores reformat JSON, and some have no content types.
-fn is_same(one: &Item, other: &Item) -> bool {
-    let expiry = |item: &Item| item.expires_at.map(|at| at.0 / 10_000);
-    let close = match (expiry(one), expiry(other)) {
-        (Some(one), Some(other)) => one.abs_diff(other) <= 1,
-        (one, other) => one == other,
-    };
-    let json = |item: &Item| serde_json::from_slice::<Json>(&item.data).ok();
-    close && (one.data == other.data || json(one).is_some_and(|value| Some(value) == json(other)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_same;
-    use outrigger_kernel::{Wall, logical::HybridStamp};
-    use outrigger_state::Item;
-
-    fn item(data: &str, expires_at: Option<u64>) -> Item {
-        Item {
-            data: data.to_owned().into(),
-            content_type: None,
-            etag: String::new(),
-            expires_at: expires_at.map(Wall),
-            stamp: HybridStamp::default(),
-        }
-    }
-
-    #[test]
-    fn items_are_equal_despite_json_formatting_and_small_expiry_differences() {
-        assert!(is_same(&item(r#"{"a":1,"b":2}"#, None), &item(r#"{"b": 2, "a": 1}"#, None)));
-        assert!(!is_same(&item("text", None), &item("other", None)));
-        assert!(!is_same(&item("1", None), &item("1", Some(50_000))));
-        assert!(is_same(&item("1", Some(49_999)), &item("1", Some(50_001))));
-        assert!(!is_same(&item("1", Some(10_000)), &item("1", Some(90_000))));
     }
 }

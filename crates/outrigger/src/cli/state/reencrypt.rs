@@ -14,7 +14,7 @@ use outrigger_command::{
 use outrigger_kernel::World;
 use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
 use outrigger_state::{
-    AnyStore, Encryption, Item, Listed, api::OutboxPublisher, has_pending_write,
+    AnyStore, Encryption, Item, Listed, StoredKey, api::OutboxPublisher, has_pending_write,
 };
 use serde_json::json;
 use std::{process::ExitCode, sync::Arc};
@@ -161,7 +161,7 @@ async fn page(
     let mut written = 0;
     for _ in 0..ATTEMPTS_MAX {
         let mut page = list(store, name, prefix, after).await?;
-        page.entries.retain(|entry| !OutboxPublisher::owns(&entry.key));
+        page.entries.retain(|entry| is_encryptable(StoredKey::parse(&entry.key)));
         // The other keys under that prefix are those of another component.
         page.entries.retain(|entry| keys == Keys::OfApp || store.actor_key(&entry.key).is_some());
         let mut changes = Vec::new();
@@ -189,11 +189,28 @@ async fn page(
         .help("give all runtimes the same primaryEncryptionKey first"))
 }
 
+fn is_encryptable(key: StoredKey<'_>) -> bool {
+    match key {
+        StoredKey::Value { .. }
+        | StoredKey::InboxId { .. }
+        | StoredKey::CounterPart { .. }
+        | StoredKey::ActorValue { .. }
+        | StoredKey::Foreign(_) => true,
+        // Only the etag of a fence is read, and only its publisher may write to an outbox.
+        StoredKey::ActorFence { .. }
+        | StoredKey::Outbox { .. }
+        | StoredKey::EncryptionMark { .. }
+        | StoredKey::ShardGuard { .. }
+        | StoredKey::ShardProgress { .. }
+        | StoredKey::ShardMarker { .. } => false,
+    }
+}
+
 /// Fails while events of an outbox need the secondary key. Only their publisher may write them.
 async fn check_outbox(name: &str, store: &OpenStateStore) -> Result<(), Failure> {
     let mut after = None;
     loop {
-        let page = list(store, name, "outbox||", after.as_deref()).await?;
+        let page = list(store, name, StoredKey::OUTBOXES, after.as_deref()).await?;
         if page
             .entries
             .iter()

@@ -29,7 +29,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-use crate::{Encryption, ExternalStore, KeyPrefix};
+use crate::{Encryption, ExternalStore, GetError, KeyPrefix, StoredKey};
 use outrigger_events::{AnyBroker, NewMessage};
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_work::Streak;
@@ -124,8 +124,7 @@ impl OutboxPublisher {
         let shared = Arc::new(Shared {
             store,
             encryption,
-            // Keys of apps have at most one such separator, so they cannot collide with these.
-            prefix: format!("outbox||{app}||"),
+            prefix: StoredKey::Outbox { shard_prefix: None, app, name: "" }.to_string(),
             scope: format!("||{namespace}||{component}"),
             app: app.to_owned(),
             key_prefix,
@@ -145,7 +144,24 @@ impl OutboxPublisher {
     /// Whether a key of an external store belongs to a publisher, and so is no state. The value of a record is a JSON list, and any other an object.
     #[must_use]
     pub fn owns(key: &str) -> bool {
-        key.strip_prefix("outbox||").is_some_and(|rest| rest.contains("||"))
+        matches!(StoredKey::parse(key), StoredKey::Outbox { shard_prefix: None, .. })
+    }
+
+    /// Whether the store still has a record of this component from `time` or earlier.
+    pub(super) async fn has_records_from(&self, time: Wall) -> Result<bool, GetError> {
+        let mut after = None;
+        loop {
+            let page = self.0.list(after.as_deref(), task::PAGE).await?;
+            let has_one = page
+                .entries
+                .iter()
+                .filter_map(|it| self.0.origin(&it.key))
+                .any(|it| it.time <= time);
+            after = page.next;
+            if has_one || after.is_none() {
+                return Ok(has_one);
+            }
+        }
     }
 
     /// Since when and why events are not published, if there are such.

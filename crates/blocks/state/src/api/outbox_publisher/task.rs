@@ -26,7 +26,7 @@ const BATCH: (usize, usize) = (100, 1024 * 1024);
 /// Most keys that a scan sorts at once.
 const SORTED_MAX: usize = 10_000;
 /// How many keys are listed at once.
-const PAGE: usize = 100;
+pub(super) const PAGE: usize = 100;
 /// How long the records of a publisher that is not listed are left alone: it may be about to join.
 const GRACE: Duration = Duration::from_secs(5);
 /// The pause before a scan: after one that left something, after a refusal, and otherwise.

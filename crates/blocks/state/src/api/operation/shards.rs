@@ -1,0 +1,97 @@
+//! Keeps the failure of one shard from the requests for others: each has its own circuit breaker, and its own part of a bulk read.
+
+use super::StateStore;
+use crate::{ANSWER_BYTES_MAX, AnyStore, GetError, Item, KEYS_PER_READ_MAX, api::codes};
+use futures_util::future::join_all;
+use outrigger_kernel::Deadline;
+use outrigger_server::{errors::Fault, policies::ComponentPolicy};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The store's policy for one of its shards.
+pub(in crate::api) struct ShardPolicy {
+    /// `STORE/SHARD`, for metrics.
+    pub(super) name: String,
+    pub(super) policy: Arc<ComponentPolicy>,
+}
+
+type ItemsOrFaults = Vec<Result<Option<Item>, Fault>>;
+
+impl StateStore<'_> {
+    fn shard_of(&self, key: &str) -> Option<String> {
+        let AnyStore::External(store) = &self.component.store else { return None };
+        store.shard_of(key)
+    }
+
+    /// The policy for a request with these physical `keys`, if they are all in one shard.
+    pub(in crate::api) fn shard_policy<'k>(
+        &self,
+        keys: impl IntoIterator<Item = &'k str>,
+    ) -> Option<ShardPolicy> {
+        let outbound = &self.component.outbound;
+        outbound.breaker()?;
+        let mut shards = keys.into_iter().map(|key| self.shard_of(key));
+        let shard = shards.next()??;
+        if shards.any(|other| other.as_ref() != Some(&shard)) {
+            return None;
+        }
+        Some(ShardPolicy {
+            policy: outbound.for_shard(&shard, self.host)?,
+            name: format!("{}/{shard}", self.component.name),
+        })
+    }
+
+    /// Reads the physical `keys` of a bulk read.
+    pub(super) async fn fetch_by_shard(
+        &self,
+        keys: &[String],
+        deadline: Deadline,
+    ) -> Result<ItemsOrFaults, Fault> {
+        let has_shards = || {
+            keys.len() <= KEYS_PER_READ_MAX
+                && keys.first().is_some_and(|key| self.shard_of(key).is_some())
+        };
+        if !has_shards() {
+            match self.fetch(keys, None, deadline).await {
+                // The store has only now read its map.
+                Err(_) if has_shards() => {}
+                items => return Ok(items?.into_iter().map(Ok).collect()),
+            }
+        }
+        Box::pin(self.fetch_from_each_shard(keys, deadline)).await
+    }
+
+    async fn fetch_from_each_shard(
+        &self,
+        keys: &[String],
+        deadline: Deadline,
+    ) -> Result<ItemsOrFaults, Fault> {
+        let mut groups = BTreeMap::<_, (Vec<usize>, Vec<String>)>::new();
+        for (index, key) in keys.iter().enumerate() {
+            let (indexes, keys) = groups.entry(self.shard_of(key)).or_default();
+            indexes.push(index);
+            keys.push(key.clone());
+        }
+        let reads =
+            Vec::from_iter(groups.values().map(|(_, keys)| self.fetch(keys, None, deadline)));
+        let results = join_all(reads).await;
+        let mut all = vec![Ok(None); keys.len()];
+        for ((indexes, _), result) in groups.into_values().zip(results) {
+            match result {
+                Ok(items) => {
+                    indexes.into_iter().zip(items).for_each(|(index, item)| all[index] = Ok(item))
+                }
+                Err(fault) if fault.http().is_client_error() => return Err(fault),
+                Err(fault) => indexes.into_iter().for_each(|index| all[index] = Err(fault.clone())),
+            }
+        }
+        let bytes: usize = all.iter().flatten().flatten().map(|item| item.data.len()).sum();
+        if keys.len() > 1 && bytes > ANSWER_BYTES_MAX {
+            return self.read(
+                Ok(Err(GetError::AnswerTooLarge)),
+                &codes::STATE_BULK_GET,
+                "get keys from",
+            );
+        }
+        Ok(all)
+    }
+}

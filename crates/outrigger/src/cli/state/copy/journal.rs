@@ -1,0 +1,116 @@
+//! The journal of the copies from one store to another: for each key, a hash of what the target had when it was last equal.
+//!
+//! Stores do not tell who wrote an entry, or when. With the journal, a later run knows an entry that it may replace or delete from one
+//! that an app has written after the switch. It is kept in the embedded store, and expires by itself.
+
+use super::{
+    super::bulk::{WRITE_TIMEOUT, failed},
+    CopyArgs,
+};
+use bytes::Bytes;
+use outrigger_command::failure::Failure;
+use outrigger_kernel::{Deadline, Wall};
+use outrigger_node::{Node, state_stores::OpenStateStore};
+use outrigger_server::idempotency::digest;
+use outrigger_state::{AnyStore, Change, Delete, Set, Store, Ttl};
+use std::time::Duration;
+
+const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// A note expires this long before its entry. An entry that is missing while its note is there has been deleted.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
+const HASH_BYTES: usize = 12;
+/// The key that tells of a complete run. All others are hashes.
+const COMPLETE: &str = "complete";
+const NAME: &str = "the journal of the copy";
+
+/// What the target has under one key.
+pub(super) struct Note {
+    pub(super) hash: Bytes,
+    pub(super) expires_at: Option<Wall>,
+}
+
+impl Note {
+    pub(super) fn of(stored: &[u8], expires_at: Option<Wall>) -> Self {
+        Self { hash: digest([stored]).slice(..HASH_BYTES), expires_at }
+    }
+}
+
+pub(super) struct Journal {
+    store: Store,
+    /// False if the target was empty at the start. It has then been cleared for a new attempt.
+    is_valid: bool,
+    /// Whether an earlier run has noted every entry, so that one without a note is new.
+    pub(super) is_complete: bool,
+    is_dry_run: bool,
+}
+
+impl Journal {
+    pub(super) async fn open(
+        node: &Node,
+        args: &CopyArgs,
+        source: &OpenStateStore,
+        target: &OpenStateStore,
+    ) -> Result<Self, Failure> {
+        let [from, to] = [source, target].map(|it| match &it.store {
+            AnyStore::External(store) => store.location().unwrap_or(store.key_prefix()),
+            AnyStore::Embedded(_) => "embedded",
+        });
+        let store =
+            node.notes_of_command(&format!("copy {}", name_of(&[&args.from, from, &args.to, to])))?;
+        // A target that cannot be listed counts as in use.
+        let is_valid = !matches!(target.store.walk("").find(|_| true).await, Ok(None))
+            || matches!(&target.store, AnyStore::Embedded(it) if it.has_counters("").await != Ok(false));
+        let marks = store
+            .get_many(&[COMPLETE.to_owned()])
+            .await
+            .map_err(|error| failed(NAME, "read", &error))?;
+        let is_complete = is_valid && marks.iter().any(Option::is_some);
+        Ok(Self { store, is_valid, is_complete, is_dry_run: args.dry_run })
+    }
+
+    pub(super) async fn mark_complete(&self) -> Result<(), Failure> {
+        self.apply(vec![Change::Set(Set::new(COMPLETE, "").expiring(Ttl::After(KEPT_FOR)))]).await
+    }
+
+    /// The hash that was noted for each of `keys`.
+    pub(super) async fn read(&self, keys: &[String]) -> Result<Vec<Option<Bytes>>, Failure> {
+        if !self.is_valid {
+            return Ok(vec![None; keys.len()]);
+        }
+        let names = Vec::from_iter(keys.iter().map(|key| name_of(&[key])));
+        let found =
+            self.store.get_many(&names).await.map_err(|error| failed(NAME, "read", &error))?;
+        Ok(found.into_iter().map(|item| item.map(|it| it.data)).collect())
+    }
+
+    /// Stores the note of each key, or removes it.
+    pub(super) async fn write(&self, notes: Vec<(&str, Option<Note>)>) -> Result<(), Failure> {
+        let world = &**self.store.space().world();
+        let lifetime = |note: &Note| {
+            note.expires_at
+                .map_or(KEPT_FOR, |at| at.since(world.wall().plus(EXPIRY_MARGIN)).min(KEPT_FOR))
+        };
+        let change =
+            |(key, note): (&str, Option<Note>)| match note.map(|it| (lifetime(&it), it.hash)) {
+                Some((time, hash)) if !time.is_zero() => {
+                    Change::Set(Set::new(name_of(&[key]), hash).expiring(Ttl::After(time)))
+                }
+                _ => Change::Delete(Delete::new(name_of(&[key]))),
+            };
+        self.apply(notes.into_iter().map(change).collect()).await
+    }
+
+    async fn apply(&self, changes: Vec<Change>) -> Result<(), Failure> {
+        if self.is_dry_run || changes.is_empty() {
+            return Ok(());
+        }
+        let deadline = Deadline::after(&**self.store.space().world(), WRITE_TIMEOUT);
+        let written = self.store.apply(changes, deadline).await;
+        written.map(drop).map_err(|error| failed(NAME, "written", &error))
+    }
+}
+
+/// The keys of other systems may be too long for the embedded store.
+fn name_of(parts: &[&str]) -> String {
+    format!("{:x}", digest(parts.iter().map(|it| it.as_bytes())).slice(..HASH_BYTES))
+}

@@ -1,0 +1,210 @@
+//! The two passes of a copy: over the source for what differs, and over the target for what the source no longer has.
+
+use super::{
+    super::bulk::{PROGRESS_EVERY, decrypt, failed},
+    Copy, Counts, EMBEDDED,
+};
+use outrigger_command::{
+    failure::{Exit, Failure},
+    output,
+};
+use outrigger_kernel::World;
+use outrigger_node::state_stores::OpenStateStore;
+use outrigger_state::{AnyStore, Listed, StoredKey};
+use std::{collections::BTreeMap, time::Duration};
+
+/// How many keys of waiting events are looked at again at the end, and how long they have to be published.
+const WAITING_SAMPLE: usize = 16;
+const PUBLISHED_WITHIN: Duration = Duration::from_secs(2);
+
+/// What a copy does with a key.
+enum Treatment<'a> {
+    /// It is copied, and has this key in the other store.
+    Value(String),
+    /// It is copied, and is left to expire if the source no longer has it.
+    InboxId(String),
+    PartOf(&'a str),
+    /// It belongs to an actor of this other app.
+    LeftOut(&'a str),
+    Outbox,
+    /// It is about the store that has it.
+    Skipped,
+}
+
+impl<'a> Treatment<'a> {
+    /// For a `key` of the store `own`.
+    fn of(key: &'a str, own: &OpenStateStore, other: &OpenStateStore) -> Self {
+        match StoredKey::parse(key) {
+            StoredKey::Value { .. } | StoredKey::Foreign(_) => Self::Value(key.to_owned()),
+            // Only a store with shards keeps the shard key.
+            StoredKey::InboxId { .. } => Self::InboxId(match (&own.store, &other.store) {
+                (_, AnyStore::External(other)) if other.alone(key) != key => key.to_owned(),
+                (AnyStore::External(own), _) => own.alone(key).to_owned(),
+                _ => key.to_owned(),
+            }),
+            StoredKey::CounterPart { counter, .. } => Self::PartOf(counter),
+            // Only in the embedded store does such a key name its namespace. That of another app is not known, so its key could
+            // replace the state of another actor.
+            StoredKey::ActorValue { app, .. } => match own.actor_key(key) {
+                Some(rest) => Self::Value(format!("{}{rest}", other.actor_prefix)),
+                None if is_embedded(own) == is_embedded(other) => Self::Value(key.to_owned()),
+                None => Self::LeftOut(app),
+            },
+            StoredKey::Outbox { .. } => Self::Outbox,
+            StoredKey::ActorFence { .. }
+            | StoredKey::EncryptionMark { .. }
+            | StoredKey::ShardGuard { .. }
+            | StoredKey::ShardProgress { .. }
+            | StoredKey::ShardMarker { .. } => Self::Skipped,
+        }
+    }
+}
+
+fn is_embedded(open: &OpenStateStore) -> bool {
+    matches!(open.store, AnyStore::Embedded(_))
+}
+
+impl Copy<'_> {
+    pub(super) async fn pass_over_source(&mut self) -> Result<(), Failure> {
+        let Self { args, source, target, prefix, .. } = *self;
+        let mut walk = source.store.walk(prefix);
+        let mut expects_ids = args.dry_run;
+        while let Some(page) =
+            walk.next().await.map_err(|error| failed(&args.from, "read", &error))?
+        {
+            // Redis may list a key twice.
+            let mut values = BTreeMap::new();
+            let mut counters = Vec::new();
+            for Listed { key, item } in page {
+                let treatment = Treatment::of(&key, source, target);
+                if let (Treatment::InboxId(id), AnyStore::External(store), false) =
+                    (&treatment, &target.store, expects_ids)
+                    && store.alone(id) == id
+                {
+                    store
+                        .expect_ids_alone()
+                        .await
+                        .map_err(|error| failed(&args.to, "written", &error))?;
+                    expects_ids = true;
+                }
+                match treatment {
+                    Treatment::Value(in_target) | Treatment::InboxId(in_target) => {
+                        self.has_actors |= source.actor_key(&key).is_some();
+                        values.insert(in_target, decrypt(source, &args.from, &key, item)?);
+                    }
+                    Treatment::PartOf(counter) => counters.push(counter.to_owned()),
+                    Treatment::LeftOut(app) => drop(self.left_out.insert(app.to_owned())),
+                    // Events are a JSON list, and what else an outbox keeps is an object.
+                    Treatment::Outbox if self.waiting.len() < WAITING_SAMPLE => {
+                        let is_events = !source
+                            .encryption
+                            .decrypt(item)
+                            .is_ok_and(|it| it.data.starts_with(b"{"));
+                        self.waiting.extend(is_events.then_some(key));
+                    }
+                    Treatment::Outbox | Treatment::Skipped => {}
+                }
+            }
+            self.copy_counters(counters).await?;
+            self.copy_values(values.into_iter().map(|(key, item)| Listed { key, item }).collect())
+                .await?;
+            self.report_progress();
+        }
+        let mut after = None;
+        while let Some(counters) = self.next_counter_rows(source, &args.from, &mut after).await? {
+            self.copy_counters(counters).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn pass_over_target(&mut self) -> Result<(), Failure> {
+        let Self { args, source, target, prefix, .. } = *self;
+        if !target.store.can_list() {
+            output::note(&format!(
+                "{} cannot list its keys, so nothing is deleted there.",
+                args.to
+            ));
+            return Ok(());
+        }
+        self.prefixes.insert(target.prefix.clone());
+        let mut walk = target.store.walk(prefix);
+        while let Some(page) =
+            walk.next().await.map_err(|error| failed(&args.to, "read", &error))?
+        {
+            let mut values = BTreeMap::new();
+            let mut counters = Vec::new();
+            for entry in page {
+                match Treatment::of(&entry.key, target, source) {
+                    Treatment::Value(in_source) => drop(values.insert(in_source, entry)),
+                    Treatment::PartOf(counter) => counters.push(counter.to_owned()),
+                    Treatment::InboxId(_)
+                    | Treatment::LeftOut(_)
+                    | Treatment::Outbox
+                    | Treatment::Skipped => {}
+                }
+            }
+            self.delete_counters(counters).await?;
+            self.delete_values(values).await?;
+            self.report_progress();
+        }
+        let mut after = None;
+        while let Some(counters) = self.next_counter_rows(target, &args.to, &mut after).await? {
+            self.delete_counters(counters).await?;
+        }
+        Ok(())
+    }
+
+    /// The next counters that an embedded store keeps outside its entries.
+    async fn next_counter_rows(
+        &self,
+        open: &OpenStateStore,
+        name: &str,
+        after: &mut Option<String>,
+    ) -> Result<Option<Vec<String>>, Failure> {
+        let AnyStore::Embedded(store) = &open.store else { return Ok(None) };
+        let keys = store.counters(name.trim_start_matches(EMBEDDED), after.as_deref()).await;
+        let mut keys = keys.map_err(|error| failed(name, "read", &error))?;
+        *after = keys.last().cloned();
+        keys.retain(|key| key.starts_with(self.prefix));
+        Ok(after.is_some().then_some(keys))
+    }
+
+    fn report_progress(&mut self) {
+        let now = self.world.mono();
+        if now.since(self.reported_at) >= PROGRESS_EVERY {
+            self.reported_at = now;
+            let Counts { read, written, deleted, .. } = self.counts;
+            output::note(&format!(
+                "{read} entries read, {written} of them differ, {deleted} are gone ..."
+            ));
+        }
+    }
+
+    /// Fails if the source has something that apps would miss in the target.
+    pub(super) async fn refuse_partial(&self) -> Result<(), Failure> {
+        let (AnyStore::External(source), false) = (&self.source.store, self.args.partial) else {
+            return Ok(());
+        };
+        let from = &self.args.from;
+        let unread = |error| failed(from, "read", &error);
+        let missing = |what: &str| {
+            Failure::new(
+                "OUTR-0030",
+                Exit::Failed,
+                format!("{from} has {what}, which cannot be copied"),
+            )
+            .help("all else is done; --partial accepts that")
+        };
+        if source.has_unlisted().await.map_err(unread)? {
+            return Err(missing("sets or maps"));
+        }
+        if !self.waiting.is_empty() {
+            self.world.sleep(PUBLISHED_WITHIN).await;
+            if source.get_many(&self.waiting).await.map_err(unread)?.iter().any(Option::is_some) {
+                return Err(missing("events that wait in an outbox")
+                    .help("keep it in use until they are published"));
+            }
+        }
+        Ok(())
+    }
+}
