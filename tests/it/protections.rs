@@ -190,7 +190,7 @@ fn a_configuration_that_is_cut_off_leaves_its_restrictions_in_force() -> Result<
     let node = Start::sidecar("shop").flag("--config", &file.to_string_lossy()).ready()?;
     let is_open = || status(node.ports.http, "/v1.0/state/statestore/k") == 204;
     folder.write("config.yaml", head)?;
-    eventually("the refusal", || node.log().contains("has no spec").then_some(()));
+    eventually("the refusal", || node.log().contains("cut off").then_some(()));
     assert!(!is_open());
     folder.write("config.yaml", &format!("{head} {{}}"))?;
     eventually("the reload", || is_open().then_some(()));
@@ -202,7 +202,7 @@ fn a_component_that_is_cut_off_keeps_its_protections() -> Result<()> {
     let head = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: bus}\nspec:\n  type: pubsub.in-memory\n  version: v1\n  metadata:";
     let folder = Folder::new("cut-component")?;
     let file =
-        folder.write("bus.yaml", &format!("{head} [{{name: protectedTopics, value: pay}}]"))?;
+        folder.write("bus.yaml", &format!("{head} [{{name: protectedTopics, value: pay}}]\n"))?;
     let node = Start::sidecar("shop")
         .flag("--resources-path", &file.with_file_name("").to_string_lossy())
         .ready()?;
@@ -210,10 +210,10 @@ fn a_component_that_is_cut_off_keeps_its_protections() -> Result<()> {
         http::send(node.ports.http, "POST", "/v1.0/publish/bus/pay", &[], b"1")
             .is_ok_and(|it| it.status == 204)
     };
-    folder.write("bus.yaml", head)?;
-    eventually("the refusal", || node.log().contains("would lose protectedTopics").then_some(()));
+    folder.write("bus.yaml", head.trim_end_matches("1\n  metadata:"))?;
+    eventually("the refusal", || node.log().contains("cut off").then_some(()));
     assert!(!is_open());
-    folder.write("bus.yaml", &format!("{head} []"))?;
+    folder.write("bus.yaml", &format!("{head} []\n"))?;
     eventually("the reload", || is_open().then_some(()));
     Ok(())
 }

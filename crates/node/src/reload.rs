@@ -7,6 +7,7 @@
 //! All that a reload applies is from one version of the files: it waits until they are at rest, and starts over if one has changed
 //! by the time it has read them.
 
+mod handover;
 mod unfinished;
 
 use super::{
@@ -29,7 +30,9 @@ use std::{
     time::Duration,
 };
 use tokio::sync::Notify;
-use unfinished::{has_emptied_file, refuse_cut_configuration, refuse_losses, vanished_guards};
+use unfinished::{
+    Ending, endings, has_emptied_file, refuse_cut_files, refuse_losses, vanished_guards,
+};
 
 /// For how long the files must be at rest before they are read.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -43,6 +46,9 @@ const EMPTIED_FOR: Duration = Duration::from_secs(10);
 /// For how long a guard that has vanished stays in force. One that moves to another file is in neither for a moment.
 const GUARD_MISSING_FOR: Duration = Duration::from_secs(3);
 
+/// The pause before a change is tried again that has to wait for a system or a queue.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+
 /// Interval between checks for a missing pluggable component.
 const COMPONENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -53,6 +59,7 @@ struct Applied {
     configuration: Configuration,
     /// The version of the files that its routes refer to.
     referred: FilesVersion,
+    endings: BTreeMap<PathBuf, Ending>,
     /// The names of all components that its files have had.
     declared: BTreeSet<String>,
     /// Sockets of pluggable components for types that nothing served.
@@ -77,8 +84,10 @@ pub(super) fn start(node: &Arc<Node>) {
     let interval = node.settings.reload_interval;
     let watched = Arc::downgrade(node);
     let task = async move {
+        let mut is_postponed = false;
         loop {
             tokio::select! {
+                () = world.sleep(RETRY_INTERVAL), if is_postponed => {}
                 () = trigger.notified() => {}
                 () = world.sleep(interval), if follow => {}
                 () = component_appeared(&watched, &known, &*world) => {}
@@ -91,7 +100,7 @@ pub(super) fn start(node: &Arc<Node>) {
             let Some((node, version)) = read_at_rest(&watched, &known, &*world).await else {
                 return;
             };
-            refresh_all(&node, &mut known, &version).await;
+            is_postponed = refresh_all(&node, &mut known, &version).await;
             if !version.is_current() || follow && folders(&known) != before {
                 trigger.notify_one();
             }
@@ -148,9 +157,11 @@ async fn read_at_rest(
 
 fn snapshot(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {
     let settings = sidecar.settings();
+    let loaded = node.resources.read(&settings.resources);
     Applied {
         sidecar: Arc::clone(sidecar),
-        loaded: node.resources.read(&settings.resources),
+        endings: endings(&loaded, &settings.configuration),
+        loaded,
         configuration: Configuration::clone(&sidecar.host().configuration.load()),
         referred: FilesVersion::of(&referred_files(&sidecar.host().components.load())),
         declared: BTreeSet::new(),
@@ -231,7 +242,9 @@ fn watch(folders: &BTreeSet<PathBuf>, trigger: &Arc<Notify>) -> Option<Recommend
     Some(watcher)
 }
 
-async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion) {
+/// Returns whether a change was refused that may succeed later.
+async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion) -> bool {
+    let mut is_postponed = false;
     let errors_of_check = node.check_before_reload();
     // Merge the identical notices of apps that share a folder.
     let mut notices: BTreeMap<Notice, Vec<String>> = BTreeMap::new();
@@ -242,6 +255,7 @@ async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion)
             Err(_) if !version.is_current() => continue,
             Ok(Some(changes)) => Notice::plain(format!("resources reloaded: {changes}")),
             Err(failure) => {
+                is_postponed |= failure.code() == handover::POSTPONED;
                 let last_error = failure.to_string();
                 if known.last_error.as_ref().is_some_and(|(known, _)| *known == last_error) {
                     continue;
@@ -275,6 +289,7 @@ async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion)
         Notice { code: Some(failure.code()), text: format!("{text}:\n{failure}") }.log();
     }
     node.print_notices();
+    is_postponed
 }
 
 /// Reloads one app from this `version` of the files; returns a description of the changes, if any were applied.
@@ -290,7 +305,7 @@ async fn refresh(
     known.declared.extend(known.loaded.component_names(false).map(str::to_owned));
     refuse_losses(known, &loaded)?;
     let (configuration, issues) = sidecar::configuration(node, settings)?;
-    refuse_cut_configuration(known, &configuration)?;
+    refuse_cut_files(known, &loaded, &configuration)?;
     let is_own = |issue: &&Issue| {
         settings
             .resources
@@ -326,8 +341,8 @@ async fn refresh(
         return Ok(None);
     }
     Resolution::read(&configuration, &node.world)?;
-    let previous = Some((&*previous, &*secrets));
-    let building = components::build(node, settings, &configuration, &loaded, previous);
+    let building =
+        components::build(node, settings, &configuration, &loaded, Some((&*previous, &*secrets)));
     let mut built = Box::pin(building).await?;
     // Building has read the files that routes refer to.
     let referred = referred_files(&built.components);
@@ -336,9 +351,14 @@ async fn refresh(
         known.sockets = sockets_before;
         return Ok(None);
     }
+    let old = handover::Version { loaded: &known.loaded, built: &previous };
+    let new = handover::Version { loaded: &loaded, built: &built.components };
+    let queues = Box::pin(handover::prepare(known.sidecar.host(), &old, &new)).await?;
+    handover::keep_until_empty(known.sidecar.host(), queues);
     known.referred = referred_version;
     built.issues.extend(issues);
     known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
+    known.endings = endings(&loaded, &settings.configuration);
     known.loaded = loaded;
     known.configuration = configuration;
     known.last_error = None;

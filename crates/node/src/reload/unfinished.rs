@@ -4,7 +4,7 @@ use super::{Applied, EMPTIED_FOR};
 use crate::resources::Loaded;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::World;
-use outrigger_resources::{Body, Component, Configuration, Resource};
+use outrigger_resources::{Body, Configuration, Resource, ValueSource};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
@@ -52,72 +52,100 @@ pub(super) fn refuse_losses(known: &Applied, loaded: &Loaded) -> Result<(), Fail
         let failure = Failure::new("OUTR-0158", Exit::Usage, what).at(guard.origin.file.display());
         return Err(failure.help("write it again, or delete it to remove the protection"));
     }
-    refuse_cut_components(&known.loaded, loaded)
-}
-
-/// Refuses a component that has lost a protection, if its file ends in the middle of a setting.
-fn refuse_cut_components(old: &Loaded, new: &Loaded) -> Result<(), Failure> {
-    fn components(of: &Loaded) -> impl Iterator<Item = ((&Path, &str), &Component)> {
-        of.resources.iter().filter_map(|resource| match &resource.body {
-            Body::Component(it) => Some(((&*it.origin.file, &*it.head.name), &**it)),
-            _ => None,
-        })
-    }
-    let before = BTreeMap::from_iter(components(old));
-    // A cut leaves only the last document of a file incomplete.
-    let last = BTreeMap::from_iter(components(new).map(|((file, _), component)| (file, component)));
-    for (file, component) in last {
-        let name = &*component.head.name;
-        let kept = component.protections();
-        let had = before.get(&(file, name)).map(|it| it.protections()).unwrap_or_default();
-        if let Some(lost) = had.iter().find(|it| !kept.contains(it))
-            && ends_with_key(file)
-        {
-            let what = format!(
-                "the file ends with a key that has no value, and the component {name} would lose {lost}"
-            );
-            let failure = Failure::new("OUTR-0158", Exit::Usage, what).at(file.display());
-            return Err(failure.help("write the rest of the file, or remove its last line if the protection is meant to go"));
-        }
-    }
     Ok(())
 }
 
-fn ends_with_key(file: &Path) -> bool {
-    let text = std::fs::read_to_string(file).unwrap_or_default();
-    let last = text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
-    last.is_some_and(|line| line.ends_with(':') || line.starts_with("- name:"))
+/// How the files of an app end.
+pub(super) fn endings(loaded: &Loaded, configurations: &[PathBuf]) -> BTreeMap<PathBuf, Ending> {
+    let files = loaded
+        .resources
+        .iter()
+        .map(|it| &*it.origin.file)
+        .chain(configurations.iter().map(PathBuf::as_path));
+    BTreeSet::from_iter(files).into_iter().map(|file| (file.to_owned(), Ending::of(file))).collect()
 }
 
-/// Refuses a change of restrictions while a file of the configuration ends before its settings, as a half-written one does.
-pub(super) fn refuse_cut_configuration(
-    known: &Applied,
-    new: &Configuration,
-) -> Result<(), Failure> {
-    fn restrictions(of: &Configuration) -> impl PartialEq {
-        (
-            &of.access_control,
-            &of.api,
-            &of.secret_scopes,
-            &of.components_deny,
-            &of.http_pipeline,
-            &of.app_http_pipeline,
-        )
-    }
-    let lacks_spec = |file: &&PathBuf| {
+/// How a file ends, from the most suspicious on.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Ending {
+    /// With a key that has no value, or before the `spec` of a Configuration.
+    BeforeValue,
+    WithinLine,
+    AfterLine,
+}
+
+impl Ending {
+    fn of(file: &Path) -> Self {
         let text = std::fs::read_to_string(file).unwrap_or_default();
-        outrigger_resources::plain_value(&text)
-            .is_ok_and(|it| it["kind"] == "Configuration" && it["spec"].is_null())
-    };
-    match known.sidecar.settings().configuration.iter().find(lacks_spec) {
-        Some(file) if restrictions(&known.configuration) != restrictions(new) => {
-            let what = "the configuration has no spec, and its restrictions would change";
-            let failure = Failure::new("OUTR-0158", Exit::Usage, what).at(file.display());
-            Err(failure
-                .help("write the rest of the file, or `spec: {}` if it is meant to be empty"))
+        let last =
+            text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
+        if !text.contains("spec:") && !text.contains("\"spec\"")
+            || last.is_some_and(|line| line.ends_with(':'))
+        {
+            Self::BeforeValue
+        } else if text.ends_with('\n') {
+            Self::AfterLine
+        } else {
+            Self::WithinLine
         }
-        _ => Ok(()),
     }
+}
+
+/// Refuses a file whose protections change while it ends more abruptly than the one in force, as a half-written file does.
+pub(super) fn refuse_cut_files(
+    known: &Applied,
+    loaded: &Loaded,
+    configuration: &Configuration,
+) -> Result<(), Failure> {
+    let mut changed = Vec::from_iter(
+        vanished_guards(&known.loaded, loaded).into_iter().map(|it| &*it.origin.file),
+    );
+    let now = BTreeMap::from_iter(protections(loaded));
+    for (component @ (file, _), had) in protections(&known.loaded) {
+        changed.extend(
+            now.get(&component)
+                .is_some_and(|has| had.iter().any(|it| !has.contains(it)))
+                .then_some(file),
+        );
+    }
+    if restrictions(&known.configuration) != restrictions(configuration) {
+        changed.extend(known.sidecar.settings().configuration.iter().map(PathBuf::as_path));
+    }
+    let is_cut = |file: &&Path| {
+        file.exists() && known.endings.get(*file).is_some_and(|before| Ending::of(file) < *before)
+    };
+    let Some(file) = changed.into_iter().find(is_cut) else { return Ok(()) };
+    let failure = Failure::new(
+        "OUTR-0158",
+        Exit::Usage,
+        "the file seems to be cut off, and a protection would change",
+    );
+    Err(failure.at(file.display()).help("write the rest; if it is whole, end it with a value and a line break, as in `spec: {}` or `metadata: []`"))
+}
+
+type Protections<'a> = Vec<(&'static str, Option<&'a ValueSource>)>;
+
+/// The protections of each component, by its file and name.
+fn protections(of: &Loaded) -> impl Iterator<Item = ((&Path, &str), Protections<'_>)> {
+    of.resources.iter().filter_map(|resource| {
+        let Body::Component(component) = &resource.body else { return None };
+        let with_value = |name| (name, component.entry(name).map(|entry| &entry.value));
+        Some((
+            (&*component.origin.file, &*component.head.name),
+            component.protections().into_iter().map(with_value).collect(),
+        ))
+    })
+}
+
+fn restrictions(of: &Configuration) -> impl PartialEq {
+    (
+        &of.access_control,
+        &of.api,
+        &of.secret_scopes,
+        &of.components_deny,
+        &of.http_pipeline,
+        &of.app_http_pipeline,
+    )
 }
 
 /// Whether a file with resources in force has been emptied just now. One that stays empty must not delay every later reload.

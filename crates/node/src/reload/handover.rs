@@ -1,0 +1,146 @@
+//! What a reload makes sure of before it gives up components: that their successors work, and that no acknowledged work stays behind.
+
+use crate::{blocks::BLOCKS, resources::Loaded};
+use futures_util::future::{join_all, try_join_all};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_kernel::{Deadline, Wall, World, within};
+use outrigger_resources::Component;
+use outrigger_server::{Components, Host, Probe, Queue};
+use std::{sync::Arc, time::Duration};
+
+/// The code of a refusal that may end without a change of the files.
+pub(super) const POSTPONED: &str = "OUTR-0039";
+/// How long a system has to answer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// How long a reload waits for a queue to run empty, and how often it looks.
+const DRAINED_WITHIN: Duration = Duration::from_secs(3);
+const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
+/// How long requests may still add to a queue after the reload, and how often it is looked at from then on.
+const LINGER_INTERVAL: Duration = Duration::from_secs(5);
+/// After so many looks in a row without an answer, a former store is taken to be gone.
+const UNANSWERED_MAX: u32 = 12;
+
+/// One version of an app's components.
+pub(super) struct Version<'a> {
+    pub(super) loaded: &'a Loaded,
+    pub(super) built: &'a Components,
+}
+
+/// Checks that `new` can replace `old`. Returns the queues to [keep](keep_until_empty) after that.
+pub(super) async fn prepare(
+    host: &Host,
+    old: &Version<'_>,
+    new: &Version<'_>,
+) -> Result<Vec<Box<dyn Queue>>, Failure> {
+    let world = &*host.world;
+    let before = old.loaded.components(&host.app_id, &host.namespace);
+    let after = new.loaded.components(&host.app_id, &host.namespace);
+    let changed = after.iter().filter(|new| !before.iter().any(|old| has_same_settings(old, new)));
+    let trials = Vec::from_iter(changed.map(|it| try_out(world, it, old.built, new.built)));
+    try_join_all(trials).await?;
+
+    let queues = Vec::from_iter(
+        BLOCKS.iter().flat_map(|block| block.abandoned_queues(old.built, new.built)),
+    );
+    // A component that is still in the files has been taken from this app, which must not wait for anything.
+    let is_revoked = |name: &str| {
+        !new.built.registered.iter().any(|it| it.name == name)
+            && new.loaded.component_names(false).any(|it| it == name)
+    };
+    let awaited = queues.iter().filter(|queue| !is_revoked(queue.component()));
+    let drains = Vec::from_iter(awaited.map(|queue| drain(world, &**queue)));
+    try_join_all(drains).await?;
+    Ok(queues)
+}
+
+/// Whether they differ at most in their scopes and their places in the files.
+fn has_same_settings(one: &Component, other: &Component) -> bool {
+    let [entries, others] =
+        [one, other].map(|it| it.metadata.iter().map(|entry| (&entry.name, &entry.value)));
+    one.head.name == other.head.name && one.type_name == other.type_name && entries.eq(others)
+}
+
+/// Refuses `component` if its system does not answer, and the one that it replaces works.
+async fn try_out(
+    world: &dyn World,
+    component: &Component,
+    old: &Components,
+    new: &Components,
+) -> Result<(), Failure> {
+    let name = &component.head.name;
+    if !old.registered.iter().any(|it| it.name == *name) {
+        return Ok(());
+    }
+    match ping(world, new.probes.get(name)).await {
+        Err(why) if ping(world, old.probes.get(name)).await.is_ok() => {
+            let what = format!("the component {name} works, and would not with its new settings");
+            Err(Failure::new(POSTPONED, Exit::Failed, what)
+                .at(&component.origin)
+                .why(why)
+                .help("correct them; if they are right, they apply as soon as that system answers"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A component without a probe needs no other system.
+async fn ping(world: &dyn World, probe: Option<&Probe>) -> Result<(), String> {
+    let Some(probe) = probe else { return Ok(()) };
+    let answer = within(world, Deadline::after(world, ANSWER_WITHIN), probe.ping()).await;
+    answer.unwrap_or_else(|_| Err("it has not answered in time".to_owned()))
+}
+
+/// Waits until the work that is in `queue` now has left it. A store that does not answer may be the reason for the reload, and does not
+/// hold it up.
+async fn drain(world: &dyn World, queue: &dyn Queue) -> Result<(), Failure> {
+    let began = world.wall();
+    let deadline = Deadline::after(world, DRAINED_WITHIN);
+    while has_work(world, queue, began).await == Some(true) {
+        if deadline.expired(world.mono()) {
+            let what = format!(
+                "{} wait in {}, and the change would leave them behind",
+                queue.content(),
+                queue.component()
+            );
+            return Err(Failure::new(POSTPONED, Exit::Failed, what)
+                .help(queue.remedy())
+                .help("the change applies as soon as none waits"));
+        }
+        world.sleep(DRAIN_INTERVAL).await;
+    }
+    Ok(())
+}
+
+async fn has_work(world: &dyn World, queue: &dyn Queue, from: Wall) -> Option<bool> {
+    within(world, Deadline::after(world, ANSWER_WITHIN), queue.has_work_from(from))
+        .await
+        .ok()
+        .flatten()
+}
+
+/// Keeps `queues` going for the work that has entered them during the reload.
+pub(super) fn keep_until_empty(host: &Arc<Host>, queues: Vec<Box<dyn Queue>>) {
+    let last_entry = host.world.wall().plus(LINGER_INTERVAL);
+    let keep = |queue: Box<dyn Queue>| {
+        let world = Arc::clone(&host.world);
+        let host = Arc::downgrade(host);
+        async move {
+            let mut unanswered = 0;
+            while unanswered < UNANSWERED_MAX && host.strong_count() > 0 {
+                world.sleep(LINGER_INTERVAL).await;
+                unanswered = match has_work(&*world, &*queue, last_entry).await {
+                    Some(false) => return,
+                    Some(true) => 0,
+                    None => unanswered + 1,
+                };
+            }
+            tracing::warn!(
+                component = queue.component(),
+                "{} may be left where this component was before the reload",
+                queue.content()
+            );
+        }
+    };
+    let all = join_all(queues.into_iter().map(keep));
+    drop(host.world.spawn("former components", Box::pin(async { drop(all.await) })));
+}
