@@ -1,6 +1,7 @@
 //! Connectors against the servers of other systems, started by the harness: a file for each block or system.
 #![cfg(test)]
 
+mod actors;
 mod cached;
 mod cassandra;
 mod component;
@@ -35,4 +36,7 @@ mod redis_state;
 mod secrets;
 mod sharded;
 mod state;
+mod state_copy;
+mod state_reloads;
+mod state_stacks;
 mod two_phase;

@@ -1,0 +1,185 @@
+//! Changes of the configuration while acknowledged work waits.
+
+use anyhow::{Result, ensure};
+use outrigger_tests::{
+    Folder, Node, Start, components::component, eventually, mutate::fingerprint, ports,
+    servers::Redis, wait,
+};
+use serde_json::json;
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    thread,
+    time::Duration,
+};
+
+fn redis_component(name: &str, kind: &str, address: &str, more: &[(&str, &str)]) -> String {
+    component(name, kind, "v1", &[&[("redisHost", address)], more].concat())
+}
+
+fn until_logged(node: &Node, text: &str, times: usize) {
+    wait::within(wait::SOON * 4, text, || {
+        (node.log().matches(text).count() >= times).then_some(())
+    });
+}
+
+fn transact(node: &Node, store: &str, number: u32) -> bool {
+    let operations =
+        json!([{"operation": "upsert", "request": {"key": "k", "value": format!("<{number}>")}}]);
+    node.post(&format!("/v1.0/state/{store}/transaction"), &json!({"operations": operations}))
+        .is_ok_and(|it| it.status == 204)
+}
+
+/// A store with an outbox, in the database of Redis with this number, or else embedded.
+fn with_outbox(name: &str, redis: &Redis, database: Option<&str>) -> String {
+    let outbox = [("outboxPublishPubsub", "bus"), ("outboxPublishTopic", "saved")];
+    match database {
+        Some(number) => redis_component(
+            name,
+            "state.redis",
+            &redis.address(),
+            &[outbox[0], outbox[1], ("redisDB", number)],
+        ),
+        None => component(name, "state.outrigger", "v1", &outbox),
+    }
+}
+
+fn published(broker: &Redis) -> BTreeSet<u32> {
+    let events = broker.cli(&["XRANGE", "saved", "-", "+"]).unwrap_or_default();
+    events.split('<').filter_map(|rest| rest.split_once('>')?.0.parse().ok()).collect()
+}
+
+#[test]
+fn a_wrong_address_does_not_replace_one_that_works() -> Result<()> {
+    let mut redis = Redis::start(&[])?;
+    let store = |address: &str| redis_component("db", "state.redis", address, &[]);
+    let node = Start::sidecar("shop").resource("db.yaml", &store(&redis.address())).ready()?;
+    node.home.write("resources/db.yaml", &store(&format!("127.0.0.1:{}", ports::free())))?;
+    until_logged(&node, "would not with its new settings", 1);
+    ensure!(transact(&node, "db", 1));
+    redis.kill();
+    until_logged(&node, "resources reloaded", 1);
+    Ok(())
+}
+
+#[test]
+fn an_outbox_is_switched_off_only_when_it_is_empty() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    for database in [None, Some("0")] {
+        let mut broker = Redis::start(&[])?;
+        let bus = redis_component("bus", "pubsub.redis", &broker.address(), &[]);
+        let node = Start::sidecar("shop")
+            .resource("bus.yaml", &bus)
+            .resource("db.yaml", &with_outbox("db", &redis, database))
+            .ready()?;
+        broker.kill();
+        ensure!(transact(&node, "db", 7));
+        node.home.write("resources/db.yaml", &component("db", "state.outrigger", "v1", &[]))?;
+        until_logged(&node, "events of the outbox wait in db", 1);
+        broker.restart()?;
+        until_logged(&node, "resources reloaded", 1);
+        assert_eq!(published(&broker), [7].into());
+    }
+    Ok(())
+}
+
+#[test]
+fn a_broker_with_delayed_events_is_not_renamed() -> Result<()> {
+    let bus = |name| component(name, "pubsub.outrigger", "v1", &[]);
+    let node = Start::sidecar("shop").resource("bus.yaml", &bus("old")).ready()?;
+    node.post("/v1.0/publish/old/t?metadata.deliverAfter=1h", &json!(1))?;
+    node.home.write("resources/bus.yaml", &bus("new"))?;
+    until_logged(&node, "delayed events wait in old", 1);
+    Ok(())
+}
+
+#[test]
+fn pending_writes_keep_their_store_through_a_reload_and_a_restart() -> Result<()> {
+    let mut redis = Redis::start(&[])?;
+    let data = Folder::new("pending")?;
+    let stores = [
+        redis_component("db", "state.redis", &redis.address(), &[]),
+        component("other", "state.outrigger", "v1", &[]),
+    ]
+    .join("\n---\n");
+    let cache = |store| {
+        component(
+            "cache",
+            "state.cached",
+            "v1",
+            &[("store", store), ("writes", "back"), ("flushInterval", "50ms")],
+        )
+    };
+    let start = |store| {
+        Start::sidecar("shop")
+            .data(data.path())
+            .resource("stores.yaml", &stores)
+            .resource("cache.yaml", &cache(store))
+            .ready()
+    };
+    let mut node = start("db")?;
+    redis.kill();
+    node.post("/v1.0/state/cache", &json!([{"key": "k", "value": 1}]))?;
+    node.home.write("resources/cache.yaml", &cache("other"))?;
+    until_logged(&node, "pending writes wait in cache", 1);
+    node.stop()?;
+    redis.restart()?;
+    let mut node = start("other")?;
+    until_logged(&node, "it was written for the store db", 1);
+    node.stop()?;
+    let node = start("db")?;
+    wait::within(wait::SOON * 3, "the flush", || {
+        (node.get("/v1.0/state/db/k").ok()?.json() == 1).then_some(())
+    });
+    assert_eq!(node.get("/v1.0/state/other/k")?.status, 204);
+    Ok(())
+}
+
+#[test]
+fn every_acknowledged_event_arrives_through_random_changes() -> Result<()> {
+    const NAMES: [&str; 2] = ["one", "two"];
+    let redis = Redis::start(&[])?;
+    // A distant broker, so that events always wait.
+    let distant =
+        outrigger_tests::proxy::start(&redis.address(), Duration::from_millis(50), Duration::ZERO)?;
+    let bus = redis_component("bus", "pubsub.redis", &format!("127.0.0.1:{distant}"), &[]);
+    let mut stores = Vec::from_iter(
+        NAMES
+            .iter()
+            .flat_map(|name| [None, Some("1"), Some("2")].map(|it| with_outbox(name, &redis, it))),
+    );
+    const SEED: u8 = 62;
+    let mut next = || {
+        (!stores.is_empty()).then(|| {
+            stores.swap_remove(fingerprint(&[SEED, stores.len() as u8]) as usize % stores.len())
+        })
+    };
+    let node = Start::sidecar("shop")
+        .resource("bus.yaml", &bus)
+        .resource("db.yaml", &next().unwrap())
+        .ready()?;
+    let is_done = AtomicBool::new(false);
+    let acknowledged = thread::scope(|scope| {
+        let load = scope.spawn(|| {
+            let numbers = (0..)
+                .take_while(|_| !is_done.load(SeqCst))
+                .inspect(|_| thread::sleep(Duration::from_millis(5)));
+            BTreeSet::from_iter(
+                numbers.filter(|number| NAMES.iter().any(|name| transact(&node, name, *number))),
+            )
+        });
+        let is_applied = std::iter::from_fn(next).zip(1..).all(|(store, count)| {
+            node.home.write("resources/db.yaml", &store).is_ok()
+                && wait::poll(wait::SOON * 4, || {
+                    (node.log().matches("resources reloaded").count() >= count).then_some(())
+                })
+                .is_some()
+        });
+        is_done.store(true, SeqCst);
+        assert!(is_applied, "{}", node.log());
+        load.join().unwrap()
+    });
+    ensure!(!acknowledged.is_empty());
+    eventually("all events", || (published(&redis) == acknowledged).then_some(()));
+    Ok(())
+}
