@@ -84,12 +84,16 @@ fn an_outbox_is_switched_off_only_when_it_is_empty() -> Result<()> {
 }
 
 #[test]
-fn a_broker_with_delayed_events_is_not_renamed() -> Result<()> {
-    let bus = |name| component(name, "pubsub.outrigger", "v1", &[]);
+fn the_delayed_events_of_a_renamed_broker_are_still_published() -> Result<()> {
+    let broker = Redis::start(&[])?;
+    let bus = |name| redis_component(name, "pubsub.redis", &broker.address(), &[]);
     let node = Start::sidecar("shop").resource("bus.yaml", &bus("old")).ready()?;
-    node.post("/v1.0/publish/old/t?metadata.deliverAfter=1h", &json!(1))?;
+    node.post("/v1.0/publish/old/saved?metadata.deliverAfter=1h", &json!("<1>"))?;
+    node.post("/v1.0/publish/old/saved?metadata.deliverAfter=3s", &json!("<2>"))?;
     node.home.write("resources/bus.yaml", &bus("new"))?;
-    until_logged(&node, "delayed events wait in old", 1);
+    until_logged(&node, "resources reloaded", 1);
+    until_logged(&node, "but not after a restart", 1);
+    eventually("the event", || (published(&broker) == [2].into()).then_some(()));
     Ok(())
 }
 
@@ -124,10 +128,9 @@ fn pending_writes_keep_their_store_through_a_reload_and_a_restart() -> Result<()
     until_logged(&node, "pending writes wait in cache", 1);
     node.stop()?;
     redis.restart()?;
-    let mut node = start("other")?;
+    let node = start("other")?;
     until_logged(&node, "it was written for the store db", 1);
-    node.stop()?;
-    let node = start("db")?;
+    node.home.write("resources/cache.yaml", &cache("db"))?;
     wait::within(wait::SOON * 3, "the flush", || {
         (node.get("/v1.0/state/db/k").ok()?.json() == 1).then_some(())
     });

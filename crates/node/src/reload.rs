@@ -270,7 +270,10 @@ async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion)
                     text,
                 )
                 .since(node.world.wall())
-                .cause(format!("{}; the runtime's log names the file", failure.code()))
+                .cause(format!(
+                    "{}; the runtime's log names the file or the component",
+                    failure.code()
+                ))
                 .next(format!("outrigger explain {}", failure.code()));
                 known.last_error = Some((last_error.clone(), problems::report(host, problem)));
                 Notice { code: Some(failure.code()), text: format!("{text}:\n{last_error}") }
@@ -347,13 +350,14 @@ async fn refresh(
     // Building has read the files that routes refer to.
     let referred = referred_files(&built.components);
     let referred_version = FilesVersion::of(&referred);
-    if !referred.is_empty() && !version.is_current() {
-        known.sockets = sockets_before;
-        return Ok(None);
-    }
     let old = handover::Version { loaded: &known.loaded, built: &previous };
     let new = handover::Version { loaded: &loaded, built: &built.components };
     let queues = Box::pin(handover::prepare(known.sidecar.host(), &old, &new)).await?;
+    // Waiting for queues takes a while.
+    if (!referred.is_empty() || !queues.is_empty()) && !version.is_current() {
+        known.sockets = sockets_before;
+        return Ok(None);
+    }
     handover::keep_until_empty(known.sidecar.host(), queues);
     known.referred = referred_version;
     built.issues.extend(issues);

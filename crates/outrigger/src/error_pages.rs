@@ -239,7 +239,7 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0039",
         "a reload has to wait",
-        "A changed component does not reach its system while the old one does, or the change would leave delayed events, events of an outbox or pending writes behind.",
+        "A changed component does not reach its system while the old one does, or the change would leave events of an outbox or pending writes behind.",
         "The runtime's log names the component and what to do. The old resources stay in force, and the reload is tried again every few seconds.",
     ),
     page(

@@ -10,6 +10,9 @@ pub trait Queue: Send + Sync {
     /// The work, in words, such as `delayed events`.
     fn content(&self) -> &'static str;
 
+    /// Whether it must be empty before the reload, since later work could overtake it.
+    fn is_ordered(&self) -> bool;
+
     /// What a user can do to empty it.
     fn remedy(&self) -> &'static str;
 

@@ -18,7 +18,9 @@ const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
 /// How long requests may still add to a queue after the reload, and how often it is looked at from then on.
 const LINGER_INTERVAL: Duration = Duration::from_secs(5);
 /// After so many looks in a row without an answer, a former store is taken to be gone.
-const UNANSWERED_MAX: u32 = 12;
+const UNANSWERED_MAX: u32 = 720;
+const HOLDS_UP_OTHERS: &str =
+    "until then no other change of the files applies: undo this one if another is urgent";
 
 /// One version of an app's components.
 pub(super) struct Version<'a> {
@@ -47,7 +49,8 @@ pub(super) async fn prepare(
         !new.built.registered.iter().any(|it| it.name == name)
             && new.loaded.component_names(false).any(|it| it == name)
     };
-    let awaited = queues.iter().filter(|queue| !is_revoked(queue.component()));
+    let awaited =
+        queues.iter().filter(|queue| queue.is_ordered() && !is_revoked(queue.component()));
     let drains = Vec::from_iter(awaited.map(|queue| drain(world, &**queue)));
     try_join_all(drains).await?;
     Ok(queues)
@@ -77,7 +80,8 @@ async fn try_out(
             Err(Failure::new(POSTPONED, Exit::Failed, what)
                 .at(&component.origin)
                 .why(why)
-                .help("correct them; if they are right, they apply as soon as that system answers"))
+                .help("correct them; if they are right, they apply as soon as that system answers")
+                .help(HOLDS_UP_OTHERS))
         }
         _ => Ok(()),
     }
@@ -104,7 +108,8 @@ async fn drain(world: &dyn World, queue: &dyn Queue) -> Result<(), Failure> {
             );
             return Err(Failure::new(POSTPONED, Exit::Failed, what)
                 .help(queue.remedy())
-                .help("the change applies as soon as none waits"));
+                .help("the change applies as soon as none waits")
+                .help(HOLDS_UP_OTHERS));
         }
         world.sleep(DRAIN_INTERVAL).await;
     }
@@ -125,6 +130,14 @@ pub(super) fn keep_until_empty(host: &Arc<Host>, queues: Vec<Box<dyn Queue>>) {
         let world = Arc::clone(&host.world);
         let host = Arc::downgrade(host);
         async move {
+            if !queue.is_ordered() && has_work(&*world, &*queue, last_entry).await == Some(true) {
+                tracing::warn!(
+                    component = queue.component(),
+                    "{} are passed on with this component's former settings, but not after a restart: {}",
+                    queue.content(),
+                    queue.remedy()
+                );
+            }
             let mut unanswered = 0;
             while unanswered < UNANSWERED_MAX && host.strong_count() > 0 {
                 world.sleep(LINGER_INTERVAL).await;

@@ -30,6 +30,10 @@ impl Queue for DelayedEvents {
         "delayed events"
     }
 
+    fn is_ordered(&self) -> bool {
+        false
+    }
+
     fn remedy(&self) -> &'static str {
         "keep the old component beside the new one until they are due"
     }

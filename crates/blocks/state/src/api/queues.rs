@@ -1,10 +1,11 @@
 //! The events of an outbox and the pending writes of a cache, as [`Queue`]s that a reload must not leave behind.
 
 use super::{CachedComponent, StateComponent};
-use crate::{AnyStore, cache::backlog};
+use crate::{AnyStore, tables::PENDING};
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Level, Space};
 use outrigger_server::{Components, Queue};
+use outrigger_work::Scan;
 use std::{mem::discriminant, sync::Arc};
 
 pub(crate) fn abandoned(old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
@@ -29,6 +30,9 @@ pub(crate) fn abandoned(old: &Components, new: &Components) -> Vec<Box<dyn Queue
             queues.push(Box::new(PendingWrites {
                 space: cache.space.clone(),
                 owner: cache.settings().owner.clone(),
+                new_store: destination(new)
+                    .map(|(store, ..)| store)
+                    .filter(|it| **it != cache.settings().store),
             }));
         }
     }
@@ -60,6 +64,10 @@ impl Queue for OutboxEvents {
         "events of the outbox"
     }
 
+    fn is_ordered(&self) -> bool {
+        true
+    }
+
     fn remedy(&self) -> &'static str {
         "let its broker take them; `outrigger doctor` tells why it does not"
     }
@@ -80,6 +88,8 @@ struct PendingWrites {
     space: Space,
     /// The app, and the name of the cache.
     owner: (String, String),
+    /// The other store that the cache names from now on. Writes that were made for it are not left behind.
+    new_store: Option<Arc<str>>,
 }
 
 impl Queue for PendingWrites {
@@ -91,6 +101,10 @@ impl Queue for PendingWrites {
         "pending writes"
     }
 
+    fn is_ordered(&self) -> bool {
+        true
+    }
+
     fn remedy(&self) -> &'static str {
         "first change only its entry writes to through, in all runtimes, and let its store take them"
     }
@@ -99,8 +113,13 @@ impl Queue for PendingWrites {
     fn has_work_from(&self, _: Wall) -> BoxFuture<'_, Option<bool>> {
         Box::pin(async {
             let snapshot = self.space.snapshot(Level::Linearizable).await.ok()?;
-            let (writes, _) = backlog(&*snapshot, &self.owner).await.ok()?;
-            Some(writes > 0)
+            let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&self.owner));
+            while let Some(row) = rows.next().await.ok()? {
+                if self.new_store.as_deref() != Some(&row.value.store) {
+                    return Some(true);
+                }
+            }
+            Some(false)
         })
     }
 }
