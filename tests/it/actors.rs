@@ -467,6 +467,7 @@ fn nested_calls_and_decisions_pass_the_concurrency_limit() -> Result<()> {
             "/dapr/config" => {
                 Reply::json(&json!({"entities": ["Cart"], "reentrancy": {"enabled": true}}))
             }
+            "/first" => Reply::status(call("/v1.0/actors/Cart/1/method/m", ("accept", "*/*"))),
             "/actors/Cart/1/method/m" => Reply::status(call(
                 "/v1.0/actors/Cart/2/method/m",
                 ("dapr-reentrancy-id", it.header("dapr-reentrancy-id").unwrap_or_default()),
@@ -479,8 +480,8 @@ fn nested_calls_and_decisions_pass_the_concurrency_limit() -> Result<()> {
         }
     })?;
     let node =
-        Start::sidecar("shop").app_port(app.port).flag("--app-max-concurrency", "1").ready()?;
+        Start::sidecar("shop").app_port(app.port).flag("--app-max-concurrency", "2").ready()?;
     runtime.get_or_init(|| node.ports.http);
-    assert_eq!(node.post("/v1.0/actors/Cart/1/method/m", &json!(1))?.status, 200);
+    assert_eq!(node.post("/v1.0/invoke/shop/method/first", &json!(1))?.status, 200);
     Ok(())
 }

@@ -27,10 +27,11 @@ pub const TRANSACTION_PHASE: &str = "outrigger-transaction-phase";
 pub struct Nested;
 
 /// Whether the calls that fill an app's concurrency limit may be waiting for this one, which therefore must not wait for them.
-pub(crate) fn is_awaited(head: &http::request::Parts) -> bool {
+/// An app that `is_serial` may rely on that in place of a lock, so only what its own handler has called may pass.
+pub(crate) fn is_awaited(head: &http::request::Parts, is_serial: bool) -> bool {
     static PHASE: HeaderName = HeaderName::from_static(TRANSACTION_PHASE);
     head.extensions.get::<Nested>().is_some()
-        || head.headers.get(&PHASE).is_some_and(|it| it == "commit" || it == "abort")
+        || !is_serial && head.headers.get(&PHASE).is_some_and(|it| it == "commit" || it == "abort")
 }
 
 /// An extension of the response to a call with a [`SESSION`]: a hash of the name of the instance that has answered.

@@ -96,6 +96,8 @@ pub struct AppChannel {
     admission: Admission,
     /// For the calls that those in `admission` may be waiting for.
     awaited: Admission,
+    /// Whether the limit is one call at a time.
+    is_serial: bool,
     connections: PoolSettings,
     healthy: AtomicBool,
     /// The first and the last of the tries in a row that found its port closed.
@@ -226,6 +228,7 @@ impl AppChannel {
             route: ArcSwap::new(Route::new(target, tls, peer.as_ref(), &connections, &world)),
             admission: Admission::new(limit, settings.queue),
             awaited: Admission::new(limit.max(ChannelSettings::CALLS_MAX), settings.queue),
+            is_serial: limit == 1,
             connections,
             headers: settings.headers,
             healthy: AtomicBool::new(true),
@@ -545,8 +548,11 @@ impl AppChannel {
                 remote.pool(caller, &self.connections, &self.world)?
             }
         };
-        let admission =
-            if marks::is_awaited(&request.head) { &self.awaited } else { &self.admission };
+        let admission = if marks::is_awaited(&request.head, self.is_serial) {
+            &self.awaited
+        } else {
+            &self.admission
+        };
         let permit = admission.enter(&*self.world, timeouts, pool.name()).await?;
         if let Some(crate::invoke::Admitted(admitted)) = request.head.extensions.get() {
             admitted.get_or_init(|| ());
