@@ -145,3 +145,24 @@ fn the_state_of_actors_in_a_namespace_is_copied_and_encrypted_anew() -> Result<(
     );
     Ok(())
 }
+
+#[test]
+fn an_embedded_counter_from_before_the_key_is_encrypted() -> Result<()> {
+    const COUNTER: &str = "/v1.0-alpha1/counters/db/visits";
+    let data = outrigger_tests::Folder::new("counter")?;
+    let start = |entries: &[(&str, &str)]| {
+        let store = outrigger_tests::components::component("db", "state.outrigger", "v1", entries);
+        Start::sidecar("shop").data(data.path()).resource("db.yaml", &store).ready()
+    };
+    start(&[])?.send("POST", COUNTER, &[], br#"{"add": 5}"#)?;
+    let node = start(&[("primaryEncryptionKey", KEY)])?;
+    for expected in ["1 of 1", "0 of 1"] {
+        let mut command = Command::new(tools::binary()?);
+        command.args(["state", "reencrypt", "db", "--app-id", "shop", "--resources-path"]);
+        let done =
+            command.arg(node.home.join("resources")).arg("--data-dir").arg(data.path()).output()?;
+        ensure!(done.stdout.starts_with(expected.as_bytes()), "{done:?}");
+        assert_eq!(node.get(COUNTER)?.json()["value"], 5);
+    }
+    Ok(())
+}

@@ -52,9 +52,11 @@ fn follows_the_source_but_keeps_newer_writes(source: String, target: String) -> 
     node.send("DELETE", "/v1.0/state/old/gone", &[], b"")?;
     node.send("DELETE", "/v1.0-alpha1/counters/old/gone", &[], b"")?;
     save("old", "changed", "2")?;
-    assert_eq!(copy(&node, &["old", "new", "--dry-run"])?["deleted"], 2);
-    assert_eq!(copy(&node, &["old", "new"])?["deleted"], 2);
-    assert_eq!(["gone", "changed", "own"].map(read), ["", "2", "1"]);
+    assert_eq!(copy(&node, &["old", "new"])?["extra"], 3);
+    ensure!(copy(&node, &["embedded:empty", "new", "--prune"]).is_err());
+    assert_eq!(copy(&node, &["old", "new", "--prune", "--dry-run"])?["deleted"], 3);
+    assert_eq!(copy(&node, &["old", "new", "--prune"])?["deleted"], 3);
+    assert_eq!(["gone", "changed", "own"].map(read), ["", "2", ""]);
     assert_eq!(["gone", "changed", "quota"].map(count), [0, 5, 7]);
 
     // The app has switched to the new store.
@@ -66,7 +68,7 @@ fn follows_the_source_but_keeps_newer_writes(source: String, target: String) -> 
     let refusal = copy(&node, &["old", "new"]).unwrap_err().to_string();
     assert!(refusal.contains("4 entries of new have changed"), "{refusal}");
     copy(&node, &["old", "new", "--keep-existing"])?;
-    assert_eq!(["newer", "removed"].map(read), ["3", ""]);
+    assert_eq!(["newer", "removed"].map(read), ["3", "1"]);
     assert_eq!(count("newer"), 6);
     copy(&node, &["old", "new", "--overwrite", "--prune"])?;
     assert_eq!(["newer", "removed", "own"].map(read), ["1", "1", ""]);
@@ -114,9 +116,10 @@ fn from_a_site_unless_that_has_sets() -> Result<()> {
 }
 
 #[test]
-fn a_store_that_would_hide_the_data_of_dapr_is_refused() -> Result<()> {
+fn a_store_that_would_hide_the_data_of_dapr_is_refused_if_resources_are_strict() -> Result<()> {
     let refusal = |kind, entries: &[(&str, &str)]| {
         let start = Start::sidecar("shop")
+            .switch("--strict-resources")
             .resource("data.db", "SQLite format 3")
             .resource("db.yaml", &component("db", kind, "v1", entries));
         start.ready().err().map(|it| format!("{it:#}")).unwrap_or_default()

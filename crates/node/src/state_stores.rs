@@ -175,13 +175,7 @@ impl Node {
 
 /// The name of the store that the actors of `app` use.
 fn actor_store<'a>(loaded: &'a Loaded, app: &'a AppSettings) -> &'a str {
-    match actor_store::meant(&loaded.components(&app.id, &app.namespace)) {
-        Some(cache) if components::cached::is_cache(cache) => {
-            cache.literal("store").unwrap_or_default()
-        }
-        Some(store) => &store.head.name,
-        None => actor_store::DEFAULT_NAME,
-    }
+    actor_store::name(&loaded.components(&app.id, &app.namespace))
 }
 
 fn is_cache(body: &Body) -> bool {

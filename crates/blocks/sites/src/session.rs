@@ -110,7 +110,10 @@ impl Session {
             }
             site.world().sleep(COPY_POLL_INTERVAL).await;
         }
-        let why = format!("the site {} is still copying the data of a peer", site.settings.site);
+        let why = format!(
+            "the site {} is still copying the data of a peer; if that is gone for good, remove it from peers",
+            site.settings.site
+        );
         Err(SiteError::Refused(Refusal(&codes::BEHIND, why)))
     }
 

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 
 const STRIPES: u32 = 16;
 /// The number in the key of the window.
-const WINDOW: u32 = STRIPES;
+pub(crate) const WINDOW: u32 = STRIPES;
 /// A lifetime of zero would mean none.
 const LIFETIME_MIN: Duration = Duration::from_millis(1);
 
@@ -156,6 +156,17 @@ impl Tally {
             changes.push(replacement(part(&self.key, WINDOW), None, 0, ttl));
         }
         changes
+    }
+
+    /// The transaction that moves the number in its row of `store`, which cannot be encrypted, into a stripe. `None` if that is 0.
+    #[must_use]
+    pub fn out_of_row(&self, store: &Store, name: &str) -> Option<(Vec<Change>, Write)> {
+        let value = self.value.filter(|_| self.in_row != 0)?;
+        let key = store.counter_row(name, &self.key).ok()?;
+        Some((
+            self.gather(value, None, store.space().now()),
+            Write::Add { key, delta: self.in_row.wrapping_neg() },
+        ))
     }
 
     /// The changes, and the write in the embedded `store`, that delete the counter with the physical `key` of the component `name`.

@@ -3,7 +3,7 @@
 //! `PREFIX` is empty or ends with `||`. An app's key never has `||`, which keeps it apart from the other kinds. Other runtimes and earlier
 //! releases read the same keys, so no format may change.
 
-use crate::KEY_SEPARATOR;
+use crate::{KEY_SEPARATOR, counter::WINDOW};
 use std::fmt;
 
 const COUNTER: &str = "||counter||";
@@ -26,7 +26,7 @@ pub enum StoredKey<'a> {
     CounterPart { counter: &'a str, number: u32 },
     /// `APP||TYPE||ID||KEY`: a value of an actor. If its type or id has `||`, that shows in `key`.
     ActorValue { app: &'a str, actor_type: &'a str, id: &'a str, key: &'a str },
-    /// `APP||TYPE||ID||`: the etag of this key is a condition of the actor's writes.
+    /// `APP||TYPE||ID||outrigger:fence`: the etag of this key is a condition of the actor's writes.
     ActorFence { app: &'a str, actor_type: &'a str, id: &'a str },
     /// `outbox||APP||NAME`: events that wait, or what their publishers keep. In a shard, `PREFIX||` comes first.
     Outbox { shard_prefix: Option<&'a str>, app: &'a str, name: &'a str },
@@ -45,6 +45,8 @@ pub enum StoredKey<'a> {
 impl<'a> StoredKey<'a> {
     /// What the key of an inbox id begins with, after the prefix.
     pub const INBOX: &'static str = "inbox:";
+    /// The last part of an actor's fence.
+    pub const FENCE: &'static str = "outrigger:fence";
     /// What the keys of all outboxes begin with.
     pub const OUTBOXES: &'static str = OUTBOX;
 
@@ -109,9 +111,11 @@ impl<'a> StoredKey<'a> {
 
     fn of_counter(text: &'a str) -> Option<Self> {
         let (counter, digits) = text.rsplit_once(COUNTER)?;
-        // Without a number it is a key of an actor with the id `counter`.
+        // All else is a key of an actor, such as one with the id `counter`.
+        let number = digits.parse().ok().filter(|number| *number <= WINDOW)?;
         let is_plain = digits == "0" || !digits.starts_with(['0', '+']);
-        is_plain.then_some(Self::CounterPart { counter, number: digits.parse().ok()? })
+        let is_of_app = counter.matches(KEY_SEPARATOR).count() <= 1;
+        (is_plain && is_of_app).then_some(Self::CounterPart { counter, number })
     }
 
     fn of_app(prefix: &'a str, rest: &'a str) -> Option<Self> {
@@ -127,10 +131,11 @@ impl<'a> StoredKey<'a> {
     fn of_actor(text: &'a str) -> Option<Self> {
         let (app, rest) = text.split_once(KEY_SEPARATOR).filter(|(app, _)| !app.is_empty())?;
         let (actor_type, rest) = rest.split_once(KEY_SEPARATOR)?;
-        Some(match rest.split_once(KEY_SEPARATOR)? {
-            (id, "") => Self::ActorFence { app, actor_type, id },
-            (id, key) => Self::ActorValue { app, actor_type, id, key },
-        })
+        if let Some((id, Self::FENCE)) = rest.rsplit_once(KEY_SEPARATOR) {
+            return Some(Self::ActorFence { app, actor_type, id });
+        }
+        let (id, key) = rest.split_once(KEY_SEPARATOR)?;
+        Some(Self::ActorValue { app, actor_type, id, key })
     }
 }
 
@@ -147,7 +152,9 @@ impl fmt::Display for StoredKey<'_> {
             Self::ActorValue { app, actor_type, id, key } => {
                 write!(f, "{app}||{actor_type}||{id}||{key}")
             }
-            Self::ActorFence { app, actor_type, id } => write!(f, "{app}||{actor_type}||{id}||"),
+            Self::ActorFence { app, actor_type, id } => {
+                write!(f, "{app}||{actor_type}||{id}||{}", Self::FENCE)
+            }
             Self::Outbox { shard_prefix: None, app, name } => write!(f, "{OUTBOX}{app}||{name}"),
             Self::Outbox { shard_prefix: Some(prefix), app, name } => {
                 write!(f, "{prefix}||{OUTBOX}{app}||{name}")
@@ -179,7 +186,18 @@ mod tests {
                 "shop||Cart||counter||a||b",
                 ActorValue { app: "shop", actor_type: "Cart", id: "counter", key: "a||b" },
             ),
-            ("shop||Cart||7||", ActorFence { app: "shop", actor_type: "Cart", id: "7" }),
+            (
+                "shop||Cart||counter||2026",
+                ActorValue { app: "shop", actor_type: "Cart", id: "counter", key: "2026" },
+            ),
+            (
+                "shop||Cart||7||counter||3",
+                ActorValue { app: "shop", actor_type: "Cart", id: "7", key: "counter||3" },
+            ),
+            (
+                "shop||Cart||7||outrigger:fence",
+                ActorFence { app: "shop", actor_type: "Cart", id: "7" },
+            ),
             ("outbox||shop||00||db", Outbox { shard_prefix: None, app: "shop", name: "00||db" }),
             (
                 "shop||||outbox||shop||00",

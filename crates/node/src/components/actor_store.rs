@@ -8,10 +8,21 @@ use outrigger_state::api::CachedComponent;
 use std::sync::Arc;
 
 /// The store of actors, unless another is marked.
-pub(crate) const DEFAULT_NAME: &str = "statestore";
+const DEFAULT_NAME: &str = "statestore";
+
+/// The name of the store that actors use.
+pub(crate) fn name<'a>(components: &[&'a Component]) -> &'a str {
+    let has_default = components.iter().any(|it| it.head.name == DEFAULT_NAME && !is_cache(it));
+    match meant(components) {
+        Some(store) if !is_cache(store) => &store.head.name,
+        // Beside a store with the default name, earlier releases have put their state into that.
+        Some(cache) if !has_default => cache.literal("store").unwrap_or_default(),
+        _ => DEFAULT_NAME,
+    }
+}
 
 /// The component that is meant for actors: a marked store, a marked cache, or else the one with the default name.
-pub(crate) fn meant<'a>(components: &[&'a Component]) -> Option<&'a Component> {
+fn meant<'a>(components: &[&'a Component]) -> Option<&'a Component> {
     let is_marked =
         |it: &&Component| it.literal("actorStateStore").is_some_and(|it| switch(it) == Ok(true));
     let marked =
@@ -24,6 +35,10 @@ impl Builder<'_> {
     pub(super) fn place_actors(&mut self, components: &[&Component]) -> Result<(), Failure> {
         let stores = self.built.of::<StoreFacts>();
         let Some(meant) = meant(components) else { return Ok(()) };
+        if stores.get(&meant.head.name).is_some_and(|it| it.is_for_actors && it.is_spread) {
+            let why = "it has actorStateStore, but actors cannot use shards or sites";
+            return self.warn_or_refuse(meant, why, "move that entry to a plain store".to_owned());
+        }
         let Some(cache) = self.built.of::<CachedComponent>().get(&meant.head.name) else {
             return Ok(());
         };
@@ -31,13 +46,17 @@ impl Builder<'_> {
         if behind == DEFAULT_NAME || stores.values().any(|it| it.is_for_actors) {
             return Ok(());
         }
-        // Earlier releases have put their state there, so neither store can be chosen without losing some.
-        if stores.contains_key(DEFAULT_NAME) {
-            let help = format!(
-                "move actorStateStore to {behind}; or remove it, if actors are to keep the state that they have in {DEFAULT_NAME}"
+        if let Some(default) = stores.get(DEFAULT_NAME) {
+            let why = format!(
+                "it has actorStateStore, but actors use {DEFAULT_NAME} rather than a cache"
             );
-            return Err(unusable(meant, &"it has actorStateStore, and actors do not use a cache")
-                .help(help));
+            let help = format!(
+                "move actorStateStore to {behind}; or remove it, if actors are to stay there"
+            );
+            if default.type_name == "state.in-memory" {
+                return Err(unusable(meant, &why).help(help));
+            }
+            return self.warn_or_refuse(meant, &why, help);
         }
         if let Some(facts) = stores.get(&behind) {
             let facts = StoreFacts { is_for_actors: true, ..StoreFacts::clone(facts) };

@@ -1,6 +1,6 @@
-//! Refuses a state store that would look empty although Dapr has saved data with the same component file.
+//! Reports a state store that would look empty although Dapr has saved data with the same component file.
 
-use super::{Builder, backend::EMBEDDED, unusable};
+use super::{Builder, backend::EMBEDDED};
 use outrigger_command::failure::Failure;
 use outrigger_kernel::{Deadline, within};
 use outrigger_resources::{Component, Settings};
@@ -31,8 +31,8 @@ impl Builder<'_> {
     }
 
     /// The store of `component` has been built. One that has keys already is in use, and stays so.
-    pub(super) async fn refuse_hidden_data(
-        &self,
+    pub(super) async fn report_hidden_data(
+        &mut self,
         component: &Component,
         sqlite_file: Option<PathBuf>,
     ) -> Result<(), Failure> {
@@ -53,7 +53,7 @@ impl Builder<'_> {
             let help = format!(
                 "add the entry {EMBEDDED} with the value \"true\" to begin empty in the embedded store, and save what the app needs through the state API"
             );
-            return Err(unusable(component, &why).help(help));
+            return self.warn_or_refuse(component, &why, help);
         }
         let (AnyStore::External(_), KeyPrefix::Literal(written)) = (store, &built.prefix) else {
             return Ok(());
@@ -67,7 +67,7 @@ impl Builder<'_> {
                 "the store has keys with the prefix {lower}, as Dapr saves them, and none with {written}"
             );
             let help = format!("set keyPrefix to {lower}, or to another word to begin empty");
-            return Err(unusable(component, &why).help(help));
+            return self.warn_or_refuse(component, &why, help);
         }
         Ok(())
     }

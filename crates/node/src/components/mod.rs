@@ -28,7 +28,10 @@ use super::{
     policies::Policies,
     resources::{Loaded, is_default},
 };
-use crate::settings::{Environment, app::AppSettings};
+use crate::{
+    check::Strictness,
+    settings::{Environment, app::AppSettings},
+};
 use backend::{Backend, Lookups};
 use outrigger_calls::{CallOptions, CallPolicy, CallerLimits, HttpEndpoint, Inbound};
 use outrigger_command::failure::{Exit, Failure};
@@ -260,6 +263,26 @@ impl Builder<'_> {
         Ok(())
     }
 
+    /// For settings that are probably a mistake, but may be those of a system that works.
+    fn warn_or_refuse(
+        &mut self,
+        component: &Component,
+        why: &str,
+        remedy: String,
+    ) -> Result<(), Failure> {
+        if matches!(self.node.settings.strictness, Strictness::Strict) {
+            return Err(unusable(component, &why).help(remedy));
+        }
+        self.issues.push(Issue {
+            severity: Severity::Warning,
+            code: "OUTR-0015",
+            origin: component.origin.clone(),
+            message: format!("component {}: {why}", component.head.name),
+            remedy,
+        });
+        Ok(())
+    }
+
     async fn add(&mut self, component: &Component, backend: Backend) -> Result<(), Failure> {
         let values = self.resolve(component)?;
         self.ping = Arc::default();
@@ -307,7 +330,7 @@ impl Builder<'_> {
         };
         if is_state {
             let sqlite_file = self.unread_sqlite_file(component, &settings)?;
-            Box::pin(self.refuse_hidden_data(component, sqlite_file)).await?;
+            Box::pin(self.report_hidden_data(component, sqlite_file)).await?;
             let allows_unencrypted = settings.switch(encryption::ALLOW_UNENCRYPTED)? == Some(true);
             self.guard_encryption(component, allows_unencrypted).await?;
         }

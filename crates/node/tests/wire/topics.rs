@@ -96,6 +96,22 @@ async fn dead_letters_are_listed_edited_and_redriven() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_with_redriven_events_is_deleted_only_by_force() {
+    let (node, _events, subscription) = node().await;
+    subscription.stop(Duration::from_secs(60)).await;
+    let all = json!({ "all": true });
+    let redriven = call_api(&node, "POST", "dead-letters/pubsub/dead/redrive", all).await;
+    assert_eq!(redriven.json()["redriven"], 2);
+    let delete = async |query| {
+        let path = format!("topics/pubsub/orders/groups/g{query}");
+        call_api(&node, "DELETE", &path, Value::Null).await
+    };
+    let refusal = delete("").await.json().to_string();
+    assert!(refusal.contains("has redriven events"), "{refusal}");
+    assert_eq!(delete("?force=true").await.status, 204);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_listed_and_groups_are_repositioned() {
     let (node, _events, _subscription) = node().await;
     let listed = call_api(&node, "GET", "topics/pubsub", Value::Null).await.json();

@@ -1,6 +1,6 @@
 //! Fences the writes of an actor in Redis and PostgreSQL, which cannot check in their commits who owns it.
 //!
-//! The actor has one more key there, its [*fence*](outrigger_state::StoredKey::ActorFence).
+//! The actor has one more key there, its [*fence*](StoredKey::ActorFence).
 //!
 //! 1. A save reads the etag of the fence, then checks that this host owns the actor, and commits only if the etag is still the same.
 //! 2. Each save writes the fence, and so does each activation before its first read.
@@ -16,11 +16,10 @@ use super::{
 use crate::table::Fencing;
 use outrigger_kernel::Deadline;
 use outrigger_server::{Host, errors::Fault, names, trace::Trace};
-use outrigger_state::{Change, Concurrency, Set, Ttl, api::Scope};
+use outrigger_state::{Change, Concurrency, Set, StoredKey, Ttl, api::Scope};
 use std::time::Duration;
 
-/// No save can name the empty key.
-pub(super) const KEY: &str = "";
+pub(super) const KEY: &str = StoredKey::FENCE;
 /// For how long the fence outlasts the actor's last write, and so for how long a late save is kept out.
 const KEPT_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -76,5 +75,6 @@ pub(super) async fn condition(
         return Err(Fault::new(&codes::STATE_SAVE, why));
     }
     let etag = scope.etag(KEY, deadline).await?;
+    // Only without an etag must the key be absent.
     Ok(Change::Set(Set { etag, concurrency: Concurrency::IfAbsent, ..write_of(scope) }))
 }

@@ -244,6 +244,7 @@ pub(super) fn recoded(entry: &'static Entry, what: &str, fault: &Fault) -> Fault
 pub(super) fn is_upsert(operation: &str, key: &str) -> Result<bool, Fault> {
     match operation {
         _ if key.is_empty() => Err(malformed("an operation has no key")),
+        _ if key == fence::KEY => Err(malformed(&format!("the key {key} is reserved"))),
         "upsert" | "delete" => Ok(operation == "upsert"),
         other => Err(malformed(&format!("operation type {other} not supported"))),
     }
@@ -298,7 +299,10 @@ pub(super) async fn save(
         };
         let shared_keys = SharedKeys::of_save(&changes);
         shared_keys.claim(host, actor, deadline).await?;
-        if scope.has_external_conditions() && !changes.is_empty() {
+        // A save at the limit has no room for its fence.
+        if scope.has_external_conditions()
+            && (1..outrigger_state::OPERATIONS_MAX).contains(&changes.len())
+        {
             let condition =
                 Box::pin(fence::condition(host, &scope, actor, &changes, deadline)).await;
             changes.push(condition.map_err(|fault| recoded(&codes::STATE_SAVE, what, &fault))?);

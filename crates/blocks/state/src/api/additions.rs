@@ -39,6 +39,17 @@ pub(super) struct Increment {
 /// Locks by the hash of a counter's key, so that the transactions of one runtime do not conflict with each other.
 struct Turns(Vec<Mutex<()>>);
 
+impl AnyStore {
+    /// Whether its counters can expire. Sites merge stripes without their lifetimes, and a pluggable store need not tell when a key ends.
+    #[must_use]
+    pub fn has_counter_lifetimes(&self) -> bool {
+        match self {
+            Self::Embedded(_) => true,
+            Self::External(store) => store.for_session("").is_none() && store.can_list(),
+        }
+    }
+}
+
 impl StateStore<'_> {
     pub(super) async fn add(&self, increment: Increment, deadline: Deadline) -> Result<(), Fault> {
         self.check_supports(&increment)?;
@@ -81,8 +92,7 @@ impl StateStore<'_> {
             Some((lacking, _)) => format!(
                 "state store {name} lacks the capability {lacking}, which this addition needs"
             ),
-            // Sites merge stripes without their lifetimes, and a pluggable store need not tell when a key expires.
-            None if has_lifetime && (store.for_session("").is_some() || !store.can_list()) => {
+            None if has_lifetime && !self.component.store.has_counter_lifetimes() => {
                 format!(
                     "a counter of state store {name} cannot have a lifetime: put the period into its key"
                 )

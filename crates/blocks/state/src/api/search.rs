@@ -251,6 +251,9 @@ impl<'a> Search<'a> {
         self.spent.entries += page.entries.len();
         self.spent.bytes += page.entries.iter().map(|it| it.item.data.len()).sum::<usize>();
         let own = |Listed { key, item }| {
+            if matches!(crate::StoredKey::parse(&key), crate::StoredKey::ActorFence { .. }) {
+                return None;
+            }
             let key = key.strip_prefix(&start).filter(|key| {
                 !key.is_empty() && (store.scope.is_some() || !key.contains(KEY_SEPARATOR))
             })?;

@@ -33,7 +33,7 @@ const EMBEDDED: &str = "embedded:";
 
 /// Copy all entries of one state store to another, while apps use them.
 ///
-/// Run it again to resume after an interruption, or to copy later changes and deletions: it writes only entries that differ.
+/// Run it again to resume after an interruption, or to copy later changes: it writes only entries that differ.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CopyArgs {
     /// The component to copy from; embedded:NAME for the entries of the component NAME in the embedded store.
@@ -225,11 +225,11 @@ impl Copy<'_> {
     fn refuse_newer(&self) -> Result<(), Failure> {
         let Some((count, first)) = &self.counts.newer else { return Ok(()) };
         let what = format!(
-            "{count} entries of {} have changed since they were copied, such as {first:.200?}, and were left as they are",
+            "{count} entries of {} have changed or were deleted since they were copied, such as {first:.200?}, and were left as they are",
             self.args.to
         );
         Err(Failure::new("OUTR-0030", Exit::Failed, what).help(
-            "if apps use that store already, the copy is done; otherwise --overwrite replaces them",
+            "unless apps have made these changes after their switch, replace them with --overwrite",
         ))
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Each write is conditional on the etag that was read with the value, so no change or deletion of an app is undone.
 
+mod counters;
+
 use super::bulk::{
     ATTEMPTS_MAX, PROGRESS_EVERY, decrypt, failed, list, rewrite, update_mark, with_node, write,
 };
@@ -78,6 +80,8 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
         if store.has_actors && !store.actor_prefix.starts_with(&store.prefix) {
             all_pages(&args, &store, Keys::OfActors, &mut all, &*world).await?;
         }
+        let counters = counters::encrypt_all(name, &store, args.dry_run).await?;
+        all = Counts { read: all.read + counters, written: all.written + counters };
         check_outbox(name, &store).await?;
         finish(&args, &store, all.read, Arc::clone(&world) as _).await?;
         Ok((all, store.prefix))
@@ -208,24 +212,14 @@ fn is_encryptable(key: StoredKey<'_>) -> bool {
 
 /// Fails while events of an outbox need the secondary key. Only their publisher may write them.
 async fn check_outbox(name: &str, store: &OpenStateStore) -> Result<(), Failure> {
-    let mut after = None;
-    loop {
-        let page = list(store, name, StoredKey::OUTBOXES, after.as_deref()).await?;
-        if page
-            .entries
-            .iter()
-            .filter(|it| OutboxPublisher::owns(&it.key))
-            .any(|it| needs_old_key(store, &it.item))
-        {
-            let why = "events that wait in its outbox still need the secondary key";
-            return Err(failed(name, "encrypted anew", &why)
-                .help("keep that key until the broker has taken the events"));
-        }
-        after = page.next;
-        if after.is_none() {
-            return Ok(());
-        }
+    let is_waiting = |it: &Listed| OutboxPublisher::owns(&it.key) && needs_old_key(store, &it.item);
+    let waiting = store.store.walk(StoredKey::OUTBOXES).find(is_waiting).await;
+    if waiting.map_err(|error| failed(name, "read", &error))?.is_none() {
+        return Ok(());
     }
+    let why = "events that wait in its outbox still need the secondary key";
+    Err(failed(name, "encrypted anew", &why)
+        .help("keep that key until the broker has taken the events"))
 }
 
 fn needs_old_key(store: &OpenStateStore, item: &Item) -> bool {

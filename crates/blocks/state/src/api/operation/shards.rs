@@ -74,13 +74,14 @@ impl StateStore<'_> {
         let reads =
             Vec::from_iter(groups.values().map(|(_, keys)| self.fetch(keys, None, deadline)));
         let results = join_all(reads).await;
+        let has_answer = results.iter().any(Result::is_ok);
         let mut all = vec![Ok(None); keys.len()];
         for ((indexes, _), result) in groups.into_values().zip(results) {
             match result {
                 Ok(items) => {
                     indexes.into_iter().zip(items).for_each(|(index, item)| all[index] = Ok(item))
                 }
-                Err(fault) if fault.http().is_client_error() => return Err(fault),
+                Err(fault) if !has_answer || fault.http().is_client_error() => return Err(fault),
                 Err(fault) => indexes.into_iter().for_each(|index| all[index] = Err(fault.clone())),
             }
         }

@@ -26,7 +26,7 @@ const EXPIRY_TOLERANCE_MS: u64 = 20_000;
 enum Fate {
     Same,
     Kept,
-    /// An app has changed it in the target.
+    /// The target does not have what was copied there: an app has written or deleted it.
     Newer,
     Written,
 }
@@ -36,8 +36,8 @@ impl Copy<'_> {
     fn fate(&self, found: Option<&Note>, noted: Option<&Bytes>) -> Fate {
         let is_known = noted.is_some() || self.journal.is_complete;
         let is_newer = is_known && found.map(|it| &it.hash) != noted;
-        if self.args.keep_existing && (found.is_some() || is_newer) {
-            Fate::Kept
+        if self.args.keep_existing {
+            if found.is_some() { Fate::Kept } else { Fate::Written }
         } else if is_newer && !self.args.overwrite {
             Fate::Newer
         } else {
@@ -151,6 +151,10 @@ impl Copy<'_> {
     async fn copy_counter(&self, key: &str) -> Result<Fate, Failure> {
         let to = &self.args.to;
         let wanted = read_counter(self.source, &self.args.from, key).await?;
+        if wanted.ends_at().is_some() && !self.target.store.has_counter_lifetimes() {
+            let why = format!("the counter {key:.200?} has a lifetime, which it would lose there");
+            return Err(failed(to, "written", &why).help("wait until it has expired, or delete it"));
+        }
         let name = [name_of_counter(key)];
         let noted = self.journal.read(&name).await?.pop().flatten();
         for _ in 0..ATTEMPTS_MAX {
@@ -177,16 +181,12 @@ impl Copy<'_> {
     }
 
     /// Counts an entry that only the target has, and returns whether to delete it now.
-    fn count_missing(&mut self, key: &str, found: &Note, noted: Option<Bytes>) -> bool {
-        let is_in_scope = noted.is_some() || self.prefixes.contains(prefix_of(key));
-        // A source without any entry has probably been cleared after the switch.
-        let follows_source = noted.is_some_and(|it| it == found.hash)
-            && self.counts.read > 0
-            && !self.args.keep_existing;
-        let is_deleted = follows_source || is_in_scope && self.args.prune;
-        self.counts.deleted += u64::from(is_deleted);
-        self.counts.extra += u64::from(is_in_scope && !is_deleted);
-        is_deleted && !self.args.dry_run
+    fn count_missing(&mut self, key: &str) -> bool {
+        if !self.prefixes.contains(prefix_of(key)) {
+            return false;
+        }
+        *if self.args.prune { &mut self.counts.deleted } else { &mut self.counts.extra } += 1;
+        self.args.prune && !self.args.dry_run
     }
 
     /// Deletes those of the target's `entries`, each under its key in the source, that the source lacks.
@@ -202,12 +202,10 @@ impl Copy<'_> {
                 .zip(found)
                 .filter_map(|(entry, found)| found.is_none().then_some(entry)),
         );
-        let noted =
-            self.journal.read(&Vec::from_iter(missing.iter().map(|it| it.key.clone()))).await?;
         let mut changes = Vec::new();
         let mut notes = Vec::new();
-        for (Listed { key, item }, noted) in missing.iter().zip(noted) {
-            if self.count_missing(key, &note_of(item), noted) {
+        for Listed { key, item } in &missing {
+            if self.count_missing(key) {
                 changes.push(Change::Delete(Delete::new(key).if_match(&item.etag)));
                 notes.push((&**key, None));
             }
@@ -224,12 +222,8 @@ impl Copy<'_> {
         let store = &self.target.store;
         keys.retain(|key| self.counters_seen.insert(key.clone()));
         for key in keys {
-            let Some(found) = note_of_counter(&read_counter(self.target, to, &key).await?) else {
-                continue;
-            };
-            let name = [name_of_counter(&key)];
-            let noted = self.journal.read(&name).await?.pop().flatten();
-            if self.count_missing(&key, &found, noted) {
+            let exists = read_counter(self.target, to, &key).await?.value.is_some();
+            if exists && self.count_missing(&key) {
                 let (changes, also) =
                     Tally::deletion((store, to.trim_start_matches(EMBEDDED)), &key)
                         .map_err(|error| failed(to, "written", &error))?;
@@ -242,7 +236,7 @@ impl Copy<'_> {
                     )
                     .await;
                 deleted.map_err(|error| failed(to, "written", &error))?;
-                self.journal.write(vec![(&name[0], None)]).await?;
+                self.journal.write(vec![(&name_of_counter(&key), None)]).await?;
             }
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! The journal of the copies from one store to another: for each key, a hash of what the target had when it was last equal.
 //!
-//! Stores do not tell who wrote an entry, or when. With the journal, a later run knows an entry that it may replace or delete from one
+//! Stores do not tell who wrote an entry, or when. With the journal, a later run knows an entry that it may replace from one
 //! that an app has written after the switch. It is kept in the embedded store, and expires by itself.
 
 use super::{
@@ -8,7 +8,7 @@ use super::{
     CopyArgs,
 };
 use bytes::Bytes;
-use outrigger_command::failure::Failure;
+use outrigger_command::{failure::Failure, output};
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_node::{Node, state_stores::OpenStateStore};
 use outrigger_server::idempotency::digest;
@@ -36,9 +36,8 @@ impl Note {
 }
 
 pub(super) struct Journal {
-    store: Store,
-    /// False if the target was empty at the start. It has then been cleared for a new attempt.
-    is_valid: bool,
+    /// `None` if there is no embedded store, or if a dry run finds it outdated.
+    store: Option<Store>,
     /// Whether an earlier run has noted every entry, so that one without a note is new.
     pub(super) is_complete: bool,
     is_dry_run: bool,
@@ -56,16 +55,35 @@ impl Journal {
             AnyStore::Embedded(_) => "embedded",
         });
         let store =
-            node.notes_of_command(&format!("copy {}", name_of(&[&args.from, from, &args.to, to])))?;
-        // A target that cannot be listed counts as in use.
-        let is_valid = !matches!(target.store.walk("").find(|_| true).await, Ok(None))
+            node.notes_of_command(&format!("copy {}", name_of(&[&args.from, from, &args.to, to])));
+        let store = store.inspect_err(|failure| {
+            output::note(&format!(
+                "Without a journal, newer writes in {} are replaced: {}",
+                args.to,
+                failure.what()
+            ));
+        });
+        let mut journal = Self { store: store.ok(), is_complete: false, is_dry_run: args.dry_run };
+        // A target that cannot be listed counts as in use. An empty one has been cleared for a new attempt.
+        let is_in_use = !matches!(target.store.walk("").find(|_| true).await, Ok(None))
             || matches!(&target.store, AnyStore::Embedded(it) if it.has_counters("").await != Ok(false));
-        let marks = store
-            .get_many(&[COMPLETE.to_owned()])
-            .await
-            .map_err(|error| failed(NAME, "read", &error))?;
-        let is_complete = is_valid && marks.iter().any(Option::is_some);
-        Ok(Self { store, is_valid, is_complete, is_dry_run: args.dry_run })
+        if !is_in_use {
+            journal.clear().await?;
+        }
+        journal.is_complete =
+            journal.get(&[COMPLETE.to_owned()]).await?.iter().any(Option::is_some);
+        Ok(journal)
+    }
+
+    async fn clear(&mut self) -> Result<(), Failure> {
+        self.store.take_if(|_| self.is_dry_run);
+        let Some(store) = self.store.clone().map(AnyStore::from) else { return Ok(()) };
+        let mut walk = store.walk("");
+        while let Some(page) = walk.next().await.map_err(|error| failed(NAME, "read", &error))? {
+            self.apply(page.iter().map(|it| Change::Delete(Delete::new(&it.key))).collect())
+                .await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn mark_complete(&self) -> Result<(), Failure> {
@@ -74,18 +92,19 @@ impl Journal {
 
     /// The hash that was noted for each of `keys`.
     pub(super) async fn read(&self, keys: &[String]) -> Result<Vec<Option<Bytes>>, Failure> {
-        if !self.is_valid {
-            return Ok(vec![None; keys.len()]);
-        }
-        let names = Vec::from_iter(keys.iter().map(|key| name_of(&[key])));
-        let found =
-            self.store.get_many(&names).await.map_err(|error| failed(NAME, "read", &error))?;
+        self.get(&Vec::from_iter(keys.iter().map(|key| name_of(&[key])))).await
+    }
+
+    async fn get(&self, names: &[String]) -> Result<Vec<Option<Bytes>>, Failure> {
+        let Some(store) = &self.store else { return Ok(vec![None; names.len()]) };
+        let found = store.get_many(names).await.map_err(|error| failed(NAME, "read", &error))?;
         Ok(found.into_iter().map(|item| item.map(|it| it.data)).collect())
     }
 
     /// Stores the note of each key, or removes it.
     pub(super) async fn write(&self, notes: Vec<(&str, Option<Note>)>) -> Result<(), Failure> {
-        let world = &**self.store.space().world();
+        let Some(store) = &self.store else { return Ok(()) };
+        let world = &**store.space().world();
         let lifetime = |note: &Note| {
             note.expires_at
                 .map_or(KEPT_FOR, |at| at.since(world.wall().plus(EXPIRY_MARGIN)).min(KEPT_FOR))
@@ -101,11 +120,12 @@ impl Journal {
     }
 
     async fn apply(&self, changes: Vec<Change>) -> Result<(), Failure> {
-        if self.is_dry_run || changes.is_empty() {
+        let Some(store) = self.store.as_ref().filter(|_| !self.is_dry_run && !changes.is_empty())
+        else {
             return Ok(());
-        }
-        let deadline = Deadline::after(&**self.store.space().world(), WRITE_TIMEOUT);
-        let written = self.store.apply(changes, deadline).await;
+        };
+        let deadline = Deadline::after(&**store.space().world(), WRITE_TIMEOUT);
+        let written = store.apply(changes, deadline).await;
         written.map(drop).map_err(|error| failed(NAME, "written", &error))
     }
 }

@@ -126,7 +126,13 @@ impl Copy<'_> {
             ));
             return Ok(());
         }
-        self.prefixes.insert(target.prefix.clone());
+        if args.prune && self.counts.read == 0 {
+            let what = format!("{} has no entries, so --prune deletes nothing", args.from);
+            return Err(Failure::new("OUTR-0030", Exit::Failed, what)
+                .help("check its address and its database"));
+        }
+        // The actors of the target may be those that the source has in another namespace.
+        let keeps_actors = !self.has_actors && !self.left_out.is_empty();
         let mut walk = target.store.walk(prefix);
         while let Some(page) =
             walk.next().await.map_err(|error| failed(&args.to, "read", &error))?
@@ -135,6 +141,8 @@ impl Copy<'_> {
             let mut counters = Vec::new();
             for entry in page {
                 match Treatment::of(&entry.key, target, source) {
+                    Treatment::Value(_)
+                        if keeps_actors && target.actor_key(&entry.key).is_some() => {}
                     Treatment::Value(in_source) => drop(values.insert(in_source, entry)),
                     Treatment::PartOf(counter) => counters.push(counter.to_owned()),
                     Treatment::InboxId(_)
