@@ -3,8 +3,9 @@
 use crate::{
     dead_letter::{NAMESPACE, Notes},
     tables::{
-        ATTEMPTS, Attempts, CLAIMS, CURSORS, Claim, Cursor, GROUPS, Group, LATER, Message,
-        OUTGOING, PARTITION, STORED_MESSAGES, TALLIES, TOPICS, TRIMS, TopicKeys, id, stamped,
+        ATTEMPTS, Attempts, CLAIMS, CURSORS, Claim, Cursor, GROUPS, Group, GroupKeys, LATER,
+        Message, OUTGOING, PARTITION, STORED_MESSAGES, TALLIES, TOPICS, TRIMS, TopicKeys, id,
+        stamped,
     },
 };
 use outrigger_kernel::{BoxFuture, Wall};
@@ -100,10 +101,9 @@ impl Registered {
         let name = (self.broker.clone(), self.topic.clone(), PARTITION, self.group.clone());
         let keys = TopicKeys::new(&self.broker, &self.topic);
         let unsettled = keys.between(read(snapshot, &CURSORS, &name).await?.floor.into(), None);
-        let first_parked = Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name)).next().await?;
-        let parked = first_parked
-            .map(|Row { key: (.., stamp), .. }| KeyRange::prefix(stamped(&keys.messages, stamp)));
-        for range in parked.into_iter().chain([unsettled]) {
+        let parked =
+            KeyRange::prefix(GroupKeys::new(&self.broker, &self.topic, &self.group).parked);
+        for range in [parked, unsettled] {
             let first = end_of(snapshot, &range, Direction::Forward).await?;
             if first.is_some_and(|it| Wall(it.published_at_ms) <= time) {
                 return Ok(true);
