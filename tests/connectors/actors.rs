@@ -176,3 +176,26 @@ fn actors_use_the_store_behind_their_cache_unless_they_may_have_state_elsewhere(
     ensure!(refused.is_some_and(|it| format!("{it:#}").contains("move actorStateStore to db")));
     Ok(())
 }
+
+#[test]
+fn actors_save_in_a_redis_that_refuses_their_fences() -> Result<()> {
+    let app = app()?;
+    let restricted = Redis::start(&[])?;
+    restricted.cli(&["ACL", "SETUSER", "default", "-pexpire"])?;
+    let sharded =
+        Redis::start(&["--cluster-enabled", "yes", "--cluster-port", &ports::free().to_string()])?;
+    sharded.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
+    eventually("the slots", || {
+        sharded.cli(&["CLUSTER", "INFO"]).ok().filter(|it| it.contains("state:ok"))
+    });
+    for redis in [restricted, sharded] {
+        let store =
+            component("statestore", "state.redis", "v1", &[("redisHost", &redis.address())]);
+        let node =
+            Start::sidecar("shop").app_port(app.port).resource("store.yaml", &store).ready()?;
+        eventually("the actor", || wake(&node));
+        assert_eq!(save(&node, "kept")?, 204);
+        eventually("the warning", || node.log().contains("are not fenced").then_some(()));
+    }
+    Ok(())
+}

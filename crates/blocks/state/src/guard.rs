@@ -8,6 +8,15 @@ pub type GuardedItems = (Vec<Option<Item>>, Option<String>);
 
 /// A store with transactions that can depend on a guard.
 pub trait Guarded: Send + Sync {
+    /// False if the server is known to refuse a transaction that gives unrelated keys a lifetime, as the fence of an actor needs.
+    /// It may try that once with the keys `unused(0)`, `unused(1)` and so on.
+    fn takes_fences<'a>(
+        &'a self,
+        _unused: &'a (dyn Fn(u8) -> String + Sync),
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async { true })
+    }
+
     /// The values at `keys`, and the etag that the key `guard` has at that moment or later.
     ///
     /// # Errors

@@ -16,14 +16,18 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, w
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
     ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, ExternalStore, GetError, Guarded,
-    GuardedItems, Item, Listed, Listing, OPERATIONS_MAX, Refusal, StoredKey, Ttl,
+    GuardedItems, Item, Listed, Listing, OPERATIONS_MAX, Refusal, Set, StoredKey, Ttl,
 };
 use redis::{Script, ScriptInvocation, cmd, pipe};
 use std::{
     sync::{Arc, LazyLock},
     time::Duration,
 };
+use tokio::sync::OnceCell;
 
+/// How many keys a probe writes, and the time that it has. The keys expire after that.
+const PROBED_KEYS: u8 = 8;
+const PROBE_TIME: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent reads.
 const READS_AT_ONCE: usize = 64;
 /// Maximum `COUNT` of one `SCAN`.
@@ -143,6 +147,7 @@ pub(crate) struct RedisState {
     client: RedisClient,
     location: String,
     replicated: ReplicatedWrites,
+    takes_fences: OnceCell<bool>,
     world: Arc<dyn World>,
 }
 
@@ -151,6 +156,7 @@ impl RedisState {
         let location = format!("database {} of Redis at {}", client.database(), client.place());
         Self {
             location,
+            takes_fences: OnceCell::new(),
             replicated: ReplicatedWrites::new(&client, Arc::clone(&world)),
             client,
             world,
@@ -392,6 +398,30 @@ impl ExternalStore for RedisState {
 }
 
 impl Guarded for RedisState {
+    /// What looks like one server may be a proxy before several, and its user may lack a permission.
+    fn takes_fences<'a>(
+        &'a self,
+        unused: &'a (dyn Fn(u8) -> String + Sync),
+    ) -> BoxFuture<'a, bool> {
+        let probe = move || async move {
+            let set =
+                |number| Change::Set(Set::new(unused(number), "").expiring(Ttl::After(PROBE_TIME)));
+            let changes = Vec::from_iter((0..PROBED_KEYS).map(set));
+            match apply_together(&self.client, &changes, None).await {
+                Err(fault) if matches!(fault.code(), Some("CROSSSLOT" | "NOPERM")) => {
+                    tracing::warn!(%fault, "the writes of actors are not fenced in this store");
+                    Ok(false)
+                }
+                outcome => outcome.map(|_| true),
+            }
+        };
+        Box::pin(async move {
+            let due = Deadline::after(&*self.world, PROBE_TIME);
+            let known = within(&*self.world, due, self.takes_fences.get_or_try_init(probe)).await;
+            !matches!(known, Ok(Ok(false)))
+        })
+    }
+
     fn get_with_guard<'a>(
         &'a self,
         guard: &'a str,

@@ -28,6 +28,12 @@ fn write_of(scope: &Scope<'_>) -> Set {
         .expiring(Ttl::After(KEPT_FOR))
 }
 
+/// Returns whether the fence has been written.
+async fn write(scope: Scope<'_>, deadline: Deadline) -> bool {
+    let changes = vec![Change::Set(write_of(&scope))];
+    scope.apply(changes, Vec::new(), None, deadline).await.is_ok()
+}
+
 /// Writes the fence, if this is the first read of an activation. A store that is full or read-only is read all the same.
 pub(super) async fn before_read(
     host: &Host,
@@ -46,9 +52,10 @@ pub(super) async fn before_read(
     // Another read or a save of the same turn may be under way.
     let _writing = visit.with(|it| it.busy().write_lock.clone()).lock_owned().await;
     let (true, activation) = state() else { return Ok(()) };
-    let scope = store::open(host, trace, actor)?;
-    let changes = vec![Change::Set(write_of(&scope))];
-    let is_written = scope.apply(changes, Vec::new(), None, deadline).await.is_ok();
+    let open = || store::open(host, trace, actor);
+    // A retry policy does not repeat a write whose outcome is unknown, but a read under it outlasts the outage.
+    let is_written = write(open()?, deadline).await
+        || open()?.etag(KEY, deadline).await.is_ok() && write(open()?, deadline).await;
     visit.with(|it| {
         if it.activations == activation {
             it.fencing = if is_written { Fencing::Done } else { Fencing::Failed };

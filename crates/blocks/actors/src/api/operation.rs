@@ -269,7 +269,7 @@ pub(super) async fn get(
         return Ok(None);
     }
     SharedKeys::of_read(&scope.physical(key)).claim(host, actor, deadline).await?;
-    if scope.has_external_conditions() {
+    if scope.takes_fences(actor.0).await {
         Box::pin(fence::before_read(host, trace, actor, deadline)).await?;
     }
     let found = scope.get(key, deadline).await;
@@ -300,7 +300,7 @@ pub(super) async fn save(
         let shared_keys = SharedKeys::of_save(&changes);
         shared_keys.claim(host, actor, deadline).await?;
         // A save at the limit has no room for its fence.
-        if scope.has_external_conditions()
+        if scope.takes_fences(actor.0).await
             && (1..outrigger_state::OPERATIONS_MAX).contains(&changes.len())
         {
             let condition =

@@ -4,7 +4,7 @@ use super::{
     operation::{StateStore, TRANSACT, WriteOptions, find},
     search::Search,
 };
-use crate::{AnyStore, Change, Item, KEY_SEPARATOR};
+use crate::{AnyStore, Change, Item, KEY_SEPARATOR, StoredKey};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -48,10 +48,16 @@ impl<'a> Scope<'a> {
         self.0.space().is_some_and(|own| Arc::ptr_eq(own.engine(), space.engine()))
     }
 
-    /// Whether it is in Redis or PostgreSQL, where one of its keys can be a condition for writing others.
-    #[must_use]
-    pub fn has_external_conditions(&self) -> bool {
-        matches!(self.0.store(), AnyStore::External(store) if store.guarded().is_some())
+    /// Whether it is in a Redis or PostgreSQL where the actors of `actor_type` can have [fences](StoredKey::ActorFence).
+    pub async fn takes_fences(&self, actor_type: &str) -> bool {
+        let AnyStore::External(store) = self.0.store() else { return false };
+        let Some(store) = store.guarded() else { return false };
+        let app = &*self.0.host().app_id;
+        let unused = |number| {
+            StoredKey::ActorFence { app, actor_type, id: &format!("outrigger:probe-{number}") }
+                .to_string()
+        };
+        store.takes_fences(&unused).await
     }
 
     /// The form of `key` in the store.
