@@ -116,22 +116,25 @@ fn from_a_site_unless_that_has_sets() -> Result<()> {
 }
 
 #[test]
-fn a_store_that_would_hide_the_data_of_dapr_is_refused_if_resources_are_strict() -> Result<()> {
-    let refusal = |kind, entries: &[(&str, &str)]| {
-        let start = Start::sidecar("shop")
-            .switch("--strict-resources")
+fn a_store_that_would_hide_the_data_of_dapr_is_reported() -> Result<()> {
+    let is_reported = |kind, entries: &[(&str, &str)], text| -> Result<bool> {
+        let mut node = Start::sidecar("shop")
             .resource("data.db", "SQLite format 3")
-            .resource("db.yaml", &component("db", kind, "v1", entries));
-        start.ready().err().map(|it| format!("{it:#}")).unwrap_or_default()
+            .resource("db.yaml", &component("db", kind, "v1", entries))
+            .ready()?;
+        node.stop()?;
+        Ok(node.log().contains(text))
     };
     let file = ("connectionString", "file:data.db?_busy_timeout=1");
-    assert!(refusal("state.sqlite", &[file]).contains("does not read SQLite"));
-    assert_eq!(refusal("state.sqlite", &[file, ("embedded", "true")]), "");
+    let unread = "does not read SQLite";
+    ensure!(is_reported("state.sqlite", &[file], unread)?);
+    ensure!(!is_reported("state.sqlite", &[file, ("embedded", "true")], unread)?);
     let redis = Redis::start(&[])?;
     let entries = [("redisHost", &*redis.address()), ("keyPrefix", "Shop")];
+    let hidden = "has keys with the prefix shop";
     redis.cli(&["HSET", "shop||k", "data", "1", "version", "1"])?;
-    assert!(refusal("state.redis", &entries).contains("set keyPrefix to shop"));
+    ensure!(is_reported("state.redis", &entries, hidden)?);
     redis.cli(&["HSET", "Shop||k", "data", "1", "version", "1"])?;
-    assert_eq!(refusal("state.redis", &entries), "");
+    ensure!(!is_reported("state.redis", &entries, hidden)?);
     Ok(())
 }

@@ -109,10 +109,10 @@ impl Tally {
             in_row: row.unwrap_or(0),
             ends_at,
         };
+        let has_ended = ends_at.is_none() && store.has_counter_lifetimes();
         for (at, item) in items.into_iter().enumerate() {
             // A stripe can outlast its window by a moment.
-            let Some(item) =
-                item.filter(|it| at > 0 || it.expires_at.is_none() || ends_at.is_some())
+            let Some(item) = item.filter(|it| at > 0 || it.expires_at.is_none() || !has_ended)
             else {
                 continue;
             };
@@ -161,12 +161,12 @@ impl Tally {
     /// The transaction that moves the number in its row of `store`, which cannot be encrypted, into a stripe. `None` if that is 0.
     #[must_use]
     pub fn out_of_row(&self, store: &Store, name: &str) -> Option<(Vec<Change>, Write)> {
-        let value = self.value.filter(|_| self.in_row != 0)?;
-        let key = store.counter_row(name, &self.key).ok()?;
-        Some((
-            self.gather(value, None, store.space().now()),
-            Write::Add { key, delta: self.in_row.wrapping_neg() },
-        ))
+        let key = store.counter_row(name, &self.key).ok().filter(|_| self.in_row != 0)?;
+        let number = self.in_first_stripe.wrapping_add(self.in_row);
+        let mut changes = self.gather(number, None, store.space().now());
+        // The other stripes stay, so that additions to them are no conflict.
+        changes.truncate(1);
+        Some((changes, Write::Add { key, delta: self.in_row.wrapping_neg() }))
     }
 
     /// The changes, and the write in the embedded `store`, that delete the counter with the physical `key` of the component `name`.

@@ -15,6 +15,8 @@ const SHARD_PROGRESS: &str = "||progress||shards||";
 const SHARD_MARKER: &str = "||moved||";
 
 /// A key as a store has it. [`StoredKey::parse`] and `to_string` are inverses.
+///
+/// Later releases may add kinds. It is exhaustive only so that the compiler finds each block that must handle a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the format of each variant explains its fields")]
 pub enum StoredKey<'a> {
@@ -56,10 +58,10 @@ impl<'a> StoredKey<'a> {
         let first_part = text.find(KEY_SEPARATOR).map_or(0, |at| at + KEY_SEPARATOR.len());
         let (prefix, rest) = text.split_at(first_part);
         Self::of_shards(text)
+            .or_else(|| Self::of_counter(text))
             .or_else(|| Self::of_outbox(None, text))
             .or_else(|| Self::of_component("", text))
             .or_else(|| Self::of_component(prefix, rest))
-            .or_else(|| Self::of_counter(text))
             .or_else(|| Self::of_app("", text))
             .or_else(|| Self::of_app(prefix, rest))
             .or_else(|| Self::of_actor(text))
@@ -181,6 +183,7 @@ mod tests {
             ("outbox||k", Value { prefix: "outbox||", key: "k" }),
             ("shop||inbox:7", InboxId { prefix: "shop||", key: "inbox:7", shard_key: None }),
             ("inbox:7||of||ada", InboxId { prefix: "", key: "inbox:7", shard_key: Some("ada") }),
+            ("outbox||k||counter||3", CounterPart { counter: "outbox||k", number: 3 }),
             ("shop||k||counter||15", CounterPart { counter: "shop||k", number: 15 }),
             (
                 "shop||Cart||counter||a||b",

@@ -11,12 +11,15 @@ use crate::{
 use http::StatusCode;
 use outrigger_coordination::Fence;
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::Write;
+use outrigger_keyspace::{Level, Write};
 use outrigger_server::{
     errors::{Effect, Fault},
     policies::OpenAttempts,
 };
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -191,7 +194,14 @@ impl StateStore<'_> {
         };
         let result: Result<Result<(), ApplyError>, _> =
             self.run(ADD.0, shard, deadline, apply_class, adding).await;
-        self.written(ADD, result).map_err(|fault| attempts.overall(fault))
+        self.written(ADD, result).map_err(|fault| attempts.overall(fault))?;
+        // Another request may have made the commit. Any revision from then on shows the addition.
+        if let Some(space) = self.space()
+            && let Ok(snapshot) = space.snapshot(Level::Linearizable).await
+        {
+            self.revision.store(snapshot.revision(), Ordering::Relaxed);
+        }
+        Ok(())
     }
 }
 

@@ -100,7 +100,7 @@ pub(super) struct StateStore<'a> {
     /// The oldest revision that a read accepts; `None` for the newest.
     pub(super) oldest: Option<u64>,
     /// The revision that was read or written; 0 for none.
-    revision: AtomicU64,
+    pub(super) revision: AtomicU64,
     /// The consistency that a read asks for.
     consistency: Consistency,
     /// Whether the request has a context, if the store has sites.

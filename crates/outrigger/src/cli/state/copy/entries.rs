@@ -84,9 +84,7 @@ impl Copy<'_> {
                 found = read(self.target, to, &keys).await?;
             }
             let mut notes = Vec::new();
-            for (((entry, found), noted), mut fate) in
-                entries.iter().zip(found).zip(&noted).zip(fates)
-            {
+            for ((entry, found), mut fate) in entries.iter().zip(found).zip(fates) {
                 let is_equal = found.as_ref().map(|it| self.has_value(entry, it)).transpose()?;
                 if fate == Fate::Written {
                     self.counts.bytes += entry.item.data.len() as u64;
@@ -99,10 +97,7 @@ impl Copy<'_> {
                     }
                 }
                 let note = found.as_ref().map(note_of);
-                if is_equal == Some(true)
-                    && matches!(fate, Fate::Same | Fate::Written)
-                    && (fate == Fate::Written || note.as_ref().map(|it| &it.hash) != noted.as_ref())
-                {
+                if is_equal == Some(true) && matches!(fate, Fate::Same | Fate::Written) {
                     notes.push((&*entry.key, note));
                 }
                 self.count(&entry.key, fate);
