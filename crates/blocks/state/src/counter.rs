@@ -161,7 +161,10 @@ impl Tally {
     /// The transaction that moves the number in its row of `store`, which cannot be encrypted, into a stripe. `None` if that is 0.
     #[must_use]
     pub fn out_of_row(&self, store: &Store, name: &str) -> Option<(Vec<Change>, Write)> {
-        let key = store.counter_row(name, &self.key).ok().filter(|_| self.in_row != 0)?;
+        if self.in_row == 0 {
+            return None;
+        }
+        let key = store.counter_row(name, &self.key).ok()?;
         let number = self.in_first_stripe.wrapping_add(self.in_row);
         let mut changes = self.gather(number, None, store.space().now());
         // The other stripes stay, so that additions to them are no conflict.

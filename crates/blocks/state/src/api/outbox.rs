@@ -116,8 +116,8 @@ impl<'a> Transaction<'a> {
             )));
         }
         // A cache that writes back refuses the transaction, and says why.
-        let Some(outbox) = store.outbox().filter(|_| !events.is_empty() && !store.writes_back())
-        else {
+        let publishes = !events.is_empty() && !store.writes_back();
+        let (true, Some(outbox)) = (publishes, store.outbox()) else {
             return store.apply_with(TRANSACT, changes, fences, also, deadline).await;
         };
         let topic = Topic::find(store.host(), &outbox.pubsub, &outbox.topic)?;

@@ -76,7 +76,9 @@ impl Journal {
     }
 
     async fn clear(&mut self) -> Result<(), Failure> {
-        self.store.take_if(|_| self.is_dry_run);
+        if self.is_dry_run {
+            self.store = None;
+        }
         let Some(store) = self.store.clone().map(AnyStore::from) else { return Ok(()) };
         let mut walk = store.walk("");
         while let Some(page) = walk.next().await.map_err(|error| failed(NAME, "read", &error))? {
@@ -120,10 +122,10 @@ impl Journal {
     }
 
     async fn apply(&self, changes: Vec<Change>) -> Result<(), Failure> {
-        let Some(store) = self.store.as_ref().filter(|_| !self.is_dry_run && !changes.is_empty())
-        else {
+        if self.is_dry_run || changes.is_empty() {
             return Ok(());
-        };
+        }
+        let Some(store) = &self.store else { return Ok(()) };
         let deadline = Deadline::after(&**store.space().world(), WRITE_TIMEOUT);
         let written = store.apply(changes, deadline).await;
         written.map(drop).map_err(|error| failed(NAME, "written", &error))
