@@ -14,7 +14,6 @@ use crate::{
     compaction,
     dead_letter::Notes,
     error::StoreError,
-    relay::REFUSED,
     tables::{
         CURSORS, Cursor, GROUPS, KEPT_TOPICS, Message, PARTITION, Retention, TOPICS, Tally,
         TopicKeys, Trim, full_size, stamp_of,
@@ -153,8 +152,7 @@ struct Retained {
     without_groups: Wall,
     /// It keeps the dead letters of these groups from after these times, and all of other groups.
     dead_letters: Vec<(String, Wall)>,
-    /// Whether its dead letters are copies of those in another system. Handling them there removes no copy, so by default
-    /// these get no more time than other messages.
+    /// Whether its dead letters are copies of those in another system.
     has_copies: bool,
     /// A topic with groups keeps the handled messages that are within any of these.
     handled: BTreeSet<Limits>,
@@ -173,10 +171,7 @@ impl Retained {
     fn keeps_unread(&self, value: &Bytes) -> bool {
         let Ok(mut message) = Message::decode_record(value.clone()) else { return false };
         let cutoff = match Notes::take(&mut message.metadata) {
-            Some(notes) if !self.has_copies || notes.cause == REFUSED => {
-                self.cutoff_for(&notes.group)
-            }
-            Some(notes) => self.cutoff_for(&notes.group).or(Some(self.without_groups)),
+            Some(notes) => self.cutoff_for(&notes.group),
             None => Some(self.without_groups),
         };
         cutoff.is_none_or(|cutoff| message.published_at_ms > cutoff.0)

@@ -66,7 +66,7 @@ const PUBSUB: &[MetadataKey] = &[
     ),
     used(
         "keepDeadLetters",
-        "how long dead letters stay that nobody subscribes to, by default for ever; with another system's broker their copies, by default for seven days",
+        "how long dead letters stay that nobody subscribes to, by default for ever; with another system's broker their copies",
     ),
     embedded("streams", "topics that hold event streams, and keep their events for ever"),
     embedded("keepNewest", "topics that keep the newest event of each key"),

@@ -81,8 +81,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The broker setting for how long event ids are remembered, and its default.
 const DEDUPLICATION_WINDOW: &str = "deduplicationWindow";
 const DEDUPLICATION_WINDOW_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
-/// Default limit on the messages of one subscription that an app handles concurrently.
-const IN_FLIGHT_DEFAULT: u32 = 64;
 
 /// Everything that is built from an app's resources.
 pub(super) struct Built {
@@ -593,7 +591,7 @@ impl Builder<'_> {
             ),
             inbound: policy(Direction::Inbound)?,
             policies: self.policies.names(),
-            max_in_flight: in_flight.unwrap_or(IN_FLIGHT_DEFAULT),
+            max_in_flight: in_flight.unwrap_or_default(),
             deduplication_window: window.transpose()?.unwrap_or(DEDUPLICATION_WINDOW_DEFAULT),
         };
         self.built.insert(name.clone(), Arc::new(pubsub));

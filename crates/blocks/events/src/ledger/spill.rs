@@ -137,7 +137,9 @@ impl Ledger {
 
     /// Notes in `messages` which of them were parked while they were in flight.
     pub(crate) fn note_parked(&self, messages: &mut [Pending]) {
-        for message in messages.iter_mut().filter(|it| self.spill.unfailed.contains(&it.stamp)) {
+        // A redriven copy has the stamp of its original, and is never parked in flight.
+        let originals = messages.iter_mut().filter(|it| it.deferred.is_none());
+        for message in originals.filter(|it| self.spill.unfailed.contains(&it.stamp)) {
             message.ordinal = None;
         }
     }

@@ -156,8 +156,15 @@ impl Subscription {
     /// The options with which to subscribe at the broker of `component`.
     pub(crate) fn options(&self, component: &PubsubComponent) -> SubscribeOptions {
         let group = component.consumer_group.clone();
+        let max_in_flight = match self.bulk {
+            // With room for two, one bulk that hangs does not stop all other keys.
+            Some(bulk) if component.max_in_flight == 0 => {
+                bulk.max_messages.saturating_mul(2).max(IN_FLIGHT)
+            }
+            _ => in_flight(component),
+        };
         SubscribeOptions {
-            max_in_flight: in_flight(component),
+            max_in_flight,
             batch: self.bulk,
             retry: retry_policy(component, self.dead_letter_topic.is_some()),
             dead_letter_topic: self.dead_letter_topic.clone(),
