@@ -10,7 +10,10 @@ use crate::{
     without_secrets,
 };
 use http::{HeaderName, HeaderValue};
-use outrigger_kernel::{Kind, markers::UNKNOWN_APP};
+use outrigger_kernel::{
+    Kind,
+    markers::{Marker, UNKNOWN_APP},
+};
 use outrigger_resilience::{Open, Quota};
 use std::{fmt, io, sync::Arc, time::Duration};
 
@@ -18,7 +21,7 @@ use std::{fmt, io, sync::Arc, time::Duration};
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// No app of that name is known.
-    #[error("{UNKNOWN_APP} {app:?} is known in the namespace {namespace:?}")]
+    #[error("{UNKNOWN_APP} {app:?} is known in the namespace {namespace:?} {}", Marker::UnknownApp)]
     NotFound {
         /// The app id asked for.
         app: String,

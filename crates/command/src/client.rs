@@ -9,7 +9,7 @@ use hyper_util::{
     client::legacy::{self, connect::HttpConnector},
     rt::{TokioExecutor, TokioIo},
 };
-use outrigger_kernel::{BoxFuture, Deadline, World, markers::UNKNOWN_APP, within};
+use outrigger_kernel::{BoxFuture, Deadline, World, markers::Marker, within};
 use outrigger_resources::{json::Json, spellings::url};
 use serde_json::Value;
 use std::{
@@ -242,8 +242,8 @@ impl ApiResponse {
             |code: &str| code.ends_with("_NOT_FOUND") || code.ends_with("_NOT_CONFIGURED");
         let exit = match self.status.as_u16() {
             _ if code.is_some_and(missing) => Exit::NotFound,
-            // An unknown app has the same error code as a failed call, so check the message.
-            500 if message.is_some_and(|text| text.contains(UNKNOWN_APP)) => Exit::NotFound,
+            // An unknown app has the same error code as a failed call.
+            500 if message.is_some_and(|text| Marker::UnknownApp.is_in(text)) => Exit::NotFound,
             404 => Exit::NotFound,
             409 | 412 => Exit::Conflict,
             401 | 403 => Exit::Forbidden,

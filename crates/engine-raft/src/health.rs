@@ -10,7 +10,7 @@
 use crate::{
     Cluster,
     leadership::Route,
-    messages::{Health, Member, NodeStatus, OTHER_CLUSTER, OTHER_SECRET, Reply, Request},
+    messages::{Health, Member, NodeStatus, Rejection, Reply, Request},
 };
 use futures_util::future::join_all;
 use outrigger_kernel::{Mono, Wall};
@@ -243,13 +243,15 @@ impl Cluster {
             }
         }
         others.iter().zip(replies).find_map(|(Member { address, .. }, reply)| {
-            let error = reply.as_ref().err()?.to_string();
-            if error.contains(OTHER_SECRET) {
-                return Some(format!("{address} has another cluster secret than this node"));
+            match Rejection::of(reply.as_ref().err()?)? {
+                Rejection::OtherSecret(_) => {
+                    Some(format!("{address} has another cluster secret than this node"))
+                }
+                Rejection::OtherCluster => Some(format!(
+                    "{address} belongs to another cluster; if that was recovered from this one, this node needs `outrigger cluster rejoin`"
+                )),
+                Rejection::NewerRequest(_) | Rejection::Other(_) => None,
             }
-            (error == OTHER_CLUSTER).then(|| format!(
-                "{address} belongs to another cluster; if that was recovered from this one, this node needs `outrigger cluster rejoin`"
-            ))
         })
     }
 

@@ -2,7 +2,7 @@
 
 use crate::{Cluster, messages::Verdict, records::Types};
 use openraft::{Instant, RaftMetrics, async_runtime::WatchReceiver};
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, markers::Marker, within};
 use outrigger_keyspace::StoreFault;
 use std::{
     io,
@@ -41,7 +41,7 @@ impl Cluster {
         let cause = cause
             .as_deref()
             .unwrap_or("`outrigger cluster status` shows which nodes do not answer");
-        format!("{}: {cause}", StoreFault::NO_MAJORITY)
+        format!("{}: {cause} {}", StoreFault::NO_MAJORITY, Marker::NoMajority)
     }
 
     /// Whether writes and linearizable reads through this node are expected to work: within about eight election timeouts

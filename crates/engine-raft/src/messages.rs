@@ -15,13 +15,42 @@ use outrigger_keyspace::{
 /// Stands for any cluster or any node.
 pub(crate) const ANY: u64 = 0;
 
-/// Why a node refuses a request that names another cluster than its own.
+// A refusal travels as text. These two texts are a part of the protocol, which all releases read.
 pub(crate) const OTHER_CLUSTER: &str = "that node belongs to another cluster";
-/// Why no connection is made to a node that is not trusted.
-pub(crate) const OTHER_SECRET: &str = "it has another cluster secret, or is not a cluster node";
+const NEWER_REQUEST: &str = "a request of a newer release";
 
-/// Why a node refuses a kind of request that it does not know.
-pub(crate) const NEWER_REQUEST: &str = "a request of a newer release";
+/// Why another node has not taken a request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Rejection {
+    #[error("{OTHER_CLUSTER}")]
+    OtherCluster,
+    #[error("it has another cluster secret, or is not a cluster node ({0})")]
+    OtherSecret(std::io::Error),
+    /// It does not know that kind of request.
+    #[error("{0}")]
+    NewerRequest(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Rejection {
+    /// Decodes the `reason` of a [`Reply::Refused`].
+    pub(crate) fn decode(reason: String) -> Self {
+        if reason == OTHER_CLUSTER {
+            Self::OtherCluster
+        } else if reason.contains(NEWER_REQUEST) {
+            Self::NewerRequest(reason)
+        } else {
+            Self::Other(reason)
+        }
+    }
+
+    /// The rejection that has caused `error`, if one has.
+    pub(crate) fn of(error: &std::io::Error) -> Option<&Self> {
+        let cause = error.get_ref()?;
+        cause.downcast_ref().or_else(|| Self::of(cause.downcast_ref()?))
+    }
+}
 
 pub(crate) struct Envelope {
     pub(crate) cluster: u64,

@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::REQUEST_TIMEOUT,
-    messages::{ANY, Command, Envelope, NodeStatus, Reply, Request},
+    messages::{ANY, Command, Envelope, NodeStatus, Rejection, Reply, Request},
     pieces::{Reassembly, WHOLE_BYTES_MAX},
     records::{Types, decode, encode},
     snapshot::{self, SnapshotData},
@@ -67,7 +67,7 @@ pub async fn command(transport: &dyn Transport, address: &str, command: Command)
 
 async fn exchange(transport: &dyn Transport, address: &str, request: Vec<u8>) -> io::Result<Reply> {
     match decode(&transport.call(address, request).await?)? {
-        Reply::Refused { reason } => Err(io::Error::other(reason)),
+        Reply::Refused { reason } => Err(io::Error::other(Rejection::decode(reason))),
         reply => Ok(reply),
     }
 }

@@ -4,7 +4,7 @@
 //! timeout would suit both slow links and dead ones. The size of a piece follows the speed of the link.
 
 use crate::{
-    messages::{Envelope, NEWER_REQUEST, Piece, Reply, Request},
+    messages::{Envelope, Piece, Rejection, Reply, Request},
     network::{Network, Timeout},
     records::encode,
 };
@@ -46,7 +46,7 @@ impl Network {
         // An empty piece measures the round trip.
         let round_trip = match send(0, 0).await {
             Ok((_, took)) => took.min(self.election_timeout / 4),
-            Err(error) if error.to_string().contains(NEWER_REQUEST) => {
+            Err(error) if matches!(Rejection::of(&error), Some(Rejection::NewerRequest(_))) => {
                 return self.send(address, for_handling(timeout, total), request.into()).await;
             }
             Err(error) => return Err(unsent(error)),

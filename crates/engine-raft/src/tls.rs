@@ -7,7 +7,7 @@ mod credentials;
 
 pub use credentials::{Credentials, HostKey, RUNTIME_NAME, SERVER_NAME, derive, is_node};
 
-use crate::{Transport, messages::OTHER_SECRET, pieces::MESSAGE_BYTES_MAX};
+use crate::{Transport, messages::Rejection, pieces::MESSAGE_BYTES_MAX};
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
@@ -154,7 +154,7 @@ impl Client {
         let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
         self.connector.connect(name, stream).await.map(Box::new).map_err(|error| {
             match error.kind() {
-                io::ErrorKind::InvalidData => io::Error::other(format!("{OTHER_SECRET} ({error})")),
+                io::ErrorKind::InvalidData => io::Error::other(Rejection::OtherSecret(error)),
                 _ => error,
             }
         })

@@ -4,6 +4,7 @@
 //! outcome is unknown" and "check the disk" is made here once, for all blocks.
 
 use crate::{CommitError, Corrupt, ReadError, TransactError};
+use outrigger_kernel::markers::{self, Marker};
 
 /// Why a read or commit failed in the store. Unless [`StoreFault::is_uncertain`] is true, nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,12 +34,12 @@ pub enum StoreFault {
 
 impl StoreFault {
     /// The prefix of the reason in [`StoreFault::Unavailable`] when a cluster has lost its majority.
-    pub const NO_MAJORITY: &'static str = "the cluster has no majority";
+    pub const NO_MAJORITY: &'static str = markers::NO_MAJORITY;
 
     /// Whether a cluster is unavailable because most of its voters do not respond.
     #[must_use]
     pub fn lacks_majority(&self) -> bool {
-        matches!(self, Self::Unavailable(why) if why.starts_with(Self::NO_MAJORITY))
+        matches!(self, Self::Unavailable(why) if Marker::NoMajority.is_in(why))
     }
 
     /// Whether the change may have happened, or may still happen.

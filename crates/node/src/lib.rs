@@ -65,7 +65,7 @@ use outrigger_events::{
     api::{PubsubComponent, Subscriptions},
 };
 use outrigger_insight::HistorySize;
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, World, markers::Marker};
 use outrigger_locks::api::LockComponent;
 use outrigger_resources::{Configuration, Issue, NameResolution, Tracing};
 use outrigger_server::{
@@ -245,8 +245,7 @@ impl Node {
         }
         // Other hosts know this port, and a standby connects to the database again and again.
         let held = ports::hold(self.settings.identity.address, self.settings.identity.port.number);
-        let trouble =
-            || self.engines.shared()?.missing().filter(|why| !why.contains(logging::STANDBY));
+        let trouble = || self.engines.shared()?.missing().filter(|why| !Marker::Standby.is_in(why));
         let watching = async {
             match self.metrics.get() {
                 Some(metrics) => watch_standby(metrics, &*self.world, trouble).await,

@@ -7,9 +7,6 @@ use crate::{
 };
 use tokio::sync::mpsc;
 
-/// Marks the reason of a [`SiteError::Link`] as that of the other site.
-pub(crate) const ENDED_BY_PEER: &str = "the peer says";
-
 /// The version of these messages.
 const PROTOCOL: u32 = 1;
 
@@ -102,6 +99,13 @@ pub(crate) fn rolled_back(site: &str) -> SiteError {
     ))
 }
 
+impl Message {
+    /// Whether the peer ends the link with it, and says why.
+    pub(crate) fn is_end(&self) -> bool {
+        matches!(self.body, Some(Body::End(_)))
+    }
+}
+
 impl Link {
     pub(crate) async fn send(&self, body: Body) -> Result<(), SiteError> {
         self.outgoing
@@ -119,7 +123,7 @@ impl Link {
             .ok_or_else(|| SiteError::link("the connection has ended"))?
             .body
         {
-            Some(Body::End(why)) => Err(SiteError::Link(format!("{ENDED_BY_PEER}: {why:.500}"))),
+            Some(Body::End(why)) => Err(SiteError::Link(format!("the peer says: {why:.500}"))),
             body => body.ok_or_else(unexpected),
         }
     }

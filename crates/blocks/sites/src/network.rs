@@ -178,6 +178,7 @@ async fn over<F: Future<Output = SiteError>>(
     let (reader, writer) = tokio::io::split(stream);
     let (mut using, mut writing) =
         (Box::pin(using(Link { outgoing, incoming })), pin!(write(writer, unsent, world)));
+    let mut has_peer_ended = false;
     let reading = tokio::select! {
         biased;
         error = &mut using => {
@@ -186,12 +187,12 @@ async fn over<F: Future<Output = SiteError>>(
             drop(within(world, Deadline::after(world, RETRY), writing).await);
             return error.to_string();
         }
-        Err(error) = read(reader, received, world) => error,
+        Err(error) = read(reader, received, &mut has_peer_ended, world) => error,
         Err(error) = &mut writing => error,
     };
     // What has arrived may say why.
     match within(world, Deadline::after(world, RETRY), using).await {
-        Ok(SiteError::Link(why)) if why.starts_with(crate::link::ENDED_BY_PEER) => why,
+        Ok(SiteError::Link(why)) if has_peer_ended => why,
         _ => explained(&reading),
     }
 }
@@ -199,6 +200,7 @@ async fn over<F: Future<Output = SiteError>>(
 async fn read(
     reader: impl AsyncRead,
     received: mpsc::Sender<Message>,
+    has_peer_ended: &mut bool,
     world: &dyn World,
 ) -> io::Result<Infallible> {
     let (mut reader, mut buffer) = (pin!(reader), BytesMut::new());
@@ -212,6 +214,7 @@ async fn read(
                 buffer.advance(4);
                 let message =
                     Message::decode(buffer.split_to(length).freeze()).map_err(io::Error::other)?;
+                *has_peer_ended |= message.is_end();
                 if length > 0 {
                     drop(received.send(message).await);
                 }

@@ -8,12 +8,12 @@
 //! it has the separator after the prefix. It begins with the prefix because a database user may be limited to such keys.
 
 use crate::{
-    AnyStore, ApplyError, Change, DENIED, Delete, Encryption, GetError, KEY_SEPARATOR, Listed,
-    Refusal, Set, StoredKey, api::codes,
+    AnyStore, ApplyError, Change, Delete, Encryption, GetError, KEY_SEPARATOR, Listed, Refusal,
+    Set, StoredKey, api::codes,
 };
 use futures_util::{StreamExt, future::try_join_all, stream::FuturesUnordered};
 use http::StatusCode;
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, World, markers::Marker, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_server::Component;
 use std::{
@@ -293,7 +293,7 @@ fn rejects_the_key(error: &ApplyError) -> bool {
             StatusCode::from_u16(status.http),
             Ok(StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
         ),
-        other => other.to_string().contains(DENIED),
+        other => Marker::Denied.is_in(&other.to_string()),
     }
 }
 

@@ -4,9 +4,6 @@ use crate::{AnyStore, ApplyError, Change, GetError, Guarded, Item, Listed, Listi
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The words in the error of a store whose user lacks a permission. Waiting does not end such an error.
-pub const DENIED: &str = "does not let the user";
-
 /// The header that tells what a client has read and written, so that another site can wait for that.
 pub const CONTEXT: &str = "outrigger-context";
 

@@ -1,7 +1,7 @@
 //! PostgreSQL errors as messages with cause and remedy.
 
 use super::target::PostgresTarget;
-use outrigger_kernel::markers::READ_ONLY_REPLICA;
+use outrigger_kernel::markers::Marker;
 use outrigger_keyspace::StoreFault;
 use std::{error::Error as _, io};
 use tokio_postgres::{
@@ -12,7 +12,8 @@ use tokio_postgres::{
 /// Cause and remedy for a server that refuses writes.
 pub(super) fn read_only() -> String {
     format!(
-        "is a {READ_ONLY_REPLICA}: name the primary, or all servers with target_session_attrs=read-write"
+        "is a read-only replica {}: name the primary, or all servers with target_session_attrs=read-write",
+        Marker::ReadOnly
     )
 }
 
@@ -135,8 +136,8 @@ fn describe(target: &PostgresTarget, error: &Error) -> String {
         }
         code if *code == SqlState::INSUFFICIENT_PRIVILEGE => {
             format!(
-                "{} {user} do this: {text}; grant the right to that user",
-                outrigger_state::DENIED
+                "does not let the user {user} do this {}: {text}; grant the right to that user",
+                Marker::Denied
             )
         }
         code if *code == SqlState::READ_ONLY_SQL_TRANSACTION => read_only(),

@@ -1,11 +1,9 @@
 //! Redis errors as messages with cause and remedy.
 
 use super::target::{Kind, RedisTarget};
-use outrigger_kernel::markers::READ_ONLY_REPLICA;
+use outrigger_kernel::markers::Marker;
 use outrigger_keyspace::StoreFault;
 use redis::{ErrorKind, RedisError};
-
-const CLOSED: &str = "closed the connection";
 
 /// A command that failed. Its text names the server, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -73,7 +71,12 @@ impl RedisFault {
     /// The fault of a failed connect.
     pub(super) fn connecting(target: &RedisTarget, error: &RedisError) -> Self {
         let mut fault = Self { effect: CommandEffect::Nothing, ..Self::of(target, error) };
-        if fault.message.contains(CLOSED) && target.tls.is_none() {
+        // An unknown host is the one error of input and output that is not transient.
+        let was_closed = error.kind() == ErrorKind::Io
+            && fault.transient
+            && !error.is_connection_refusal()
+            && !error.is_timeout();
+        if was_closed && target.tls.is_none() {
             fault.message.push_str("; does it want TLS (enableTLS)?");
         }
         fault
@@ -144,7 +147,8 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
         Some("NOAUTH") => "asks for a password: set redisPassword",
         Some("READONLY") => {
             return format!(
-                "is a {READ_ONLY_REPLICA}: set redisHost to the primary, or use Sentinel (failover: true)"
+                "is a read-only replica {}: set redisHost to the primary, or use Sentinel (failover: true)",
+                Marker::ReadOnly
             );
         }
         Some("CROSSSLOT") => {
@@ -159,8 +163,8 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
         _ if code == Some("NOPERM") || has("can't run this command") || has("ACL failure") => {
             let user = target.user.as_deref().unwrap_or("default");
             return format!(
-                "{} {user} do this: {}; grant it with ACL SETUSER",
-                outrigger_state::DENIED,
+                "does not let the user {user} do this {}: {}; grant it with ACL SETUSER",
+                Marker::Denied,
                 error.detail().unwrap_or("no permission")
             );
         }
@@ -197,7 +201,7 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
         _ if error.kind() == ErrorKind::MasterNameNotFoundBySentinel => {
             "knows no primary of that name that answers: check sentinelMasterName"
         }
-        _ if error.kind() == ErrorKind::Io => return format!("{CLOSED} ({text})"),
+        _ if error.kind() == ErrorKind::Io => return format!("closed the connection ({text})"),
         _ => return format!("answered: {text}"),
     };
     known.to_owned()

@@ -3,13 +3,12 @@
 use super::{Engines, block_on, database_seal};
 use crate::{
     identity::seal_file,
-    logging::STANDBY,
     settings::node::{IdentitySource, NodeSettings},
 };
 use outrigger_connectors::postgres;
 use outrigger_engine_postgres::{self as postgres_engine, Postgres};
 use outrigger_engine_remote::{Opened as Engine, Refused, ShareError, Shared};
-use outrigger_kernel::World;
+use outrigger_kernel::{World, markers::Marker};
 use outrigger_keyspace::Space;
 use std::{
     path::Path,
@@ -66,7 +65,12 @@ impl Engines {
                 );
             }
             Err(Refused::InUse(
-                format!("{STANDBY} without the holder's {}", seal_file::NAME).into(),
+                format!(
+                    "this runtime is a standby without the holder's {} {}",
+                    seal_file::NAME,
+                    Marker::Standby
+                )
+                .into(),
             ))
         };
         let shared = Shared::open_or_stand_by(folder, Arc::clone(&self.world), open).await;
@@ -98,7 +102,11 @@ async fn open_postgres(
             };
             let is_standby =
                 has_started && matches!(error, postgres_engine::OpenError::InUse { .. });
-            let role = if is_standby { format!("{STANDBY}: ") } else { String::new() };
+            let role = if is_standby {
+                format!("this runtime is a standby {}: ", Marker::Standby)
+            } else {
+                String::new()
+            };
             let message = format!("{role}{}: {error}", server.place()).into();
             return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
         }

@@ -1,7 +1,7 @@
 //! Formats a log event as one line of text or JSON.
 
-use super::{LineFormat, LogSettings, STANDBY};
-use outrigger_kernel::{Wall, World};
+use super::{LineFormat, LogSettings};
+use outrigger_kernel::{Wall, World, markers::Marker};
 use std::{fmt, sync::Arc};
 use tracing::{
     Event, Level, Subscriber,
@@ -41,7 +41,8 @@ impl Formatter {
     ) -> fmt::Result {
         let Fields { message, mut rest } = fields;
         let errors = rest.0.iter().filter(|(name, _)| *name == "error");
-        if errors.filter_map(|(_, error)| error.as_str()).any(|error| error.contains(STANDBY)) {
+        if errors.filter_map(|(_, error)| error.as_str()).any(|error| Marker::Standby.is_in(error))
+        {
             return Ok(());
         }
         let scope = rest.take("scope").unwrap_or_else(|| scope(target).into());
@@ -256,7 +257,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_wait_of_a_standby_is_no_failure() {
-        for (error, is_logged) in [(super::STANDBY, false), ("the server is away", true)] {
+        for (error, is_logged) in [("it waits [STANDBY]", false), ("the server is away", true)] {
             let out = line(LineFormat::Json, "the store failed", vec![("error", error.into())]);
             assert_eq!(!out.is_empty(), is_logged);
         }

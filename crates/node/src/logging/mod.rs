@@ -20,9 +20,6 @@ use tracing_subscriber::{EnvFilter, Layer, layer::SubscriberExt, util::Subscribe
 /// Events of this target are for the user at the terminal: `run` shows them whatever the level.
 pub const NOTICE: &str = "outrigger::notice";
 
-/// An `error` with these words is no fault, and its event is left out: a standby's background work waits for the takeover.
-pub(crate) const STANDBY: &str = "this runtime is a standby";
-
 /// These log every failed attempt to connect; our own crates report a failure once.
 const SILENCED: &str = "openraft=off,async_nats::connector=off,deadpool.postgres=off";
 

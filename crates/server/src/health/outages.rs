@@ -4,7 +4,7 @@
 //! Probes and calls report every result here, and only a change is logged. Reporting a success costs one atomic load
 //! while nothing is away.
 
-use outrigger_kernel::{Mono, Wall, World, markers::READ_ONLY_REPLICA};
+use outrigger_kernel::{Mono, Wall, World, markers::Marker};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -165,7 +165,7 @@ impl Outages {
     pub(crate) fn reads(&self, world: &dyn World, key: Dependency<'_>) {
         let is_read_only = || {
             let entries = self.entries();
-            find(&entries, key).is_ok_and(|at| entries[at].cause.contains(READ_ONLY_REPLICA))
+            find(&entries, key).is_ok_and(|at| Marker::ReadOnly.is_in(&entries[at].cause))
         };
         if self.has_trouble() && !is_read_only() {
             self.works(world, key);

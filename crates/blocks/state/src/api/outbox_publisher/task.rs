@@ -10,10 +10,10 @@ use super::{
     line::Line,
     record::{Origin, Record},
 };
-use crate::{Change, DENIED, Item, Listed};
+use crate::{Change, Item, Listed};
 use futures_util::future::join_all;
 use outrigger_events::{AnyBroker, StoredIn};
-use outrigger_kernel::{Deadline, Mono, Wall, within};
+use outrigger_kernel::{Deadline, Mono, Wall, markers::Marker, within};
 use outrigger_work::Pauses;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -154,7 +154,7 @@ impl Task<'_> {
                 Some(Err(elapsed)) => Some(elapsed.to_string()),
             };
             let Some(why) = why else { break };
-            if why.contains(DENIED) {
+            if Marker::Denied.is_in(&why) {
                 self.may_scan = false;
                 break;
             }
