@@ -19,7 +19,7 @@ const HOME: &str = "docs/reference";
 type Render = fn(&Path) -> Result<String>;
 
 /// File name, title, introduction and generator of each page.
-const PAGES: [(&str, &str, &str, Render); 6] = [
+const PAGES: [(&str, &str, &str, Render); 7] = [
     (
         "cli.md",
         "Command line",
@@ -54,6 +54,15 @@ const PAGES: [(&str, &str, &str, Render); 6] = [
          is an error, unless its value is empty or `false`. Where the embedded store serves a component in place of its \
          system, that system's keys are not read.",
         |binary| ask(binary, &["explain", "metadata"]),
+    ),
+    (
+        "state-features.md",
+        "What each state store can do",
+        "A [cache](../concepts/caching.md), [shards](../concepts/shards.md) and [sites](../concepts/sites.md) are layers on a store. \
+         The table holds with and without [encryption](../concepts/state.md#encryption). Where it says no, the request or the \
+         component is refused with the reason. Queries, counters and actors use the store behind a cache. \
+         The rows of a [pluggable store](../connect/pluggable.md) are for one with the features `ETAG`, `TRANSACTIONAL` and `TTL`.",
+        |binary| ask(binary, &["explain", "state-features"]),
     ),
     ("metrics.md", "Metrics", "What the metrics port serves at `/metrics`.", metrics),
 ];

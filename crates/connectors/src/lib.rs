@@ -43,7 +43,10 @@ pub mod state;
 mod vault;
 
 use outrigger_kernel::{BoxFuture, World};
+use outrigger_resources::{Issue, Settings};
+use outrigger_server::factory::Connectors;
 use std::{
+    path::Path,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
@@ -73,7 +76,34 @@ pub struct ConnectorContext {
     pub ping: Weak<OnceLock<Ping>>,
 }
 
+/// The function `open` of `state.rs` or one of its siblings.
+type Open<T> = fn(&str, &Settings<'_>, &ConnectorContext) -> Result<Option<T>, Issue>;
+
 impl ConnectorContext {
+    /// All connectors, for the factory of this component.
+    #[must_use]
+    pub fn into_connectors(self) -> Connectors {
+        let mut all = Connectors::default();
+        self.add_to(&mut all, state::open);
+        self.add_to(&mut all, pubsub::open);
+        self.add_to(&mut all, locks::open);
+        self.add_to(&mut all, configuration::open);
+        self.add_to(&mut all, secrets::open);
+        self.add_to(&mut all, bindings::open);
+        all.add(move |component, settings| {
+            let base = component.origin.file.parent().unwrap_or(Path::new(""));
+            claim_check::open(settings, base, &self)
+        });
+        all
+    }
+
+    fn add_to<T: 'static>(&self, all: &mut Connectors, open: Open<T>) {
+        let context = self.clone();
+        all.add(move |component, settings| {
+            open(&component.type_name.to_ascii_lowercase(), settings, &context)
+        });
+    }
+
     /// Offers `ping`, which is given a clone of `client` for each call.
     pub fn offer_ping<C, F>(&self, client: &C, ping: impl Fn(C) -> F + Send + Sync + 'static)
     where

@@ -17,6 +17,13 @@ pub const TYPES: &[&str] = &[
     "state.cassandra",
 ];
 
+/// The capabilities of one Redis server and of PostgreSQL, as the metadata API names them.
+pub const TRANSACTIONAL: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
+/// Those of a Redis Cluster.
+pub const REDIS_CLUSTER: &[&str] = &["ETAG", "TTL"];
+/// Those of Cassandra.
+pub const CASSANDRA: &[&str] = &["TTL"];
+
 /// Creates the store that a component describes; `None` for a type that is not in [`TYPES`].
 ///
 /// # Errors

@@ -32,6 +32,7 @@ pub mod resolution;
 pub mod resources;
 pub mod settings;
 mod sidecar;
+pub mod state_features;
 pub mod state_stores;
 pub mod stop_request;
 mod telemetry;
@@ -98,7 +99,7 @@ pub struct Node {
     settings: NodeSettings,
     environment: Environment,
     pub(crate) world: Arc<dyn World>,
-    engines: Engines,
+    engines: Arc<Engines>,
     directory: Arc<Directory>,
     invoker: Arc<Invoker>,
     body_memory: Arc<BodyMemory>,
@@ -174,7 +175,7 @@ impl Node {
     ) -> Arc<Self> {
         let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
         Arc::new(Self {
-            engines: Engines::new(&settings, Arc::clone(&world)),
+            engines: Arc::new(Engines::new(&settings, Arc::clone(&world))),
             directory: Directory::new(),
             invoker: Invoker::new(outbound, Arc::clone(&world)),
             body_memory: Arc::new(BodyMemory::new(settings.body_memory)),

@@ -350,9 +350,9 @@ async fn refresh(
     // Building has read the files that routes refer to.
     let referred = referred_files(&built.components);
     let referred_version = FilesVersion::of(&referred);
-    let old = handover::Version { loaded: &known.loaded, built: &previous };
-    let new = handover::Version { loaded: &loaded, built: &built.components };
-    let queues = Box::pin(handover::prepare(known.sidecar.host(), &old, &new)).await?;
+    let queues =
+        Box::pin(handover::prepare(known.sidecar.host(), &previous, &built.components, &loaded))
+            .await?;
     // Waiting for queues takes a while.
     if (!referred.is_empty() || !queues.is_empty()) && !version.is_current() {
         known.sockets = sockets_before;

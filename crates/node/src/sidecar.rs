@@ -403,8 +403,8 @@ impl Sidecar {
                 "Component loaded: {name} ({type_name}/{version})"
             );
         }
-        for change in built.broker_changes {
-            change.apply();
+        for change in built.on_use {
+            change();
         }
         node.notice(built.notices.into_iter().map(Notice::plain));
         let milder = loaded.issues.iter().filter(|issue| issue.severity != Severity::Error);

@@ -2,7 +2,7 @@
 
 use super::{
     Node,
-    components::{self, actor_store, backend::Backend, encryption::is_key_setting},
+    components::{self, backend::Backend},
     resources::Loaded,
     sidecar,
 };
@@ -10,7 +10,13 @@ use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_keyspace::Space;
 use outrigger_resources::{Body, type_catalog::Block};
-use outrigger_state::{AnyStore, Encryption, KeyPrefix, Store, StoredKey, api::StateComponent};
+use outrigger_state::{
+    AnyStore, Encryption, KeyPrefix, Store, StoredKey,
+    api::{
+        StateComponent,
+        factory::{self, actor_store, is_key_setting},
+    },
+};
 
 /// A state store that is open.
 pub struct OpenStateStore {
@@ -126,10 +132,10 @@ impl Node {
         }
         let has_actors = actor_store(&loaded, app) == name;
         let is_shard = loaded.resources.iter().any(|it| {
-            matches!(&it.body, Body::Component(it) if components::sharded::shards_of(it).iter().any(|it| it == name))
+            matches!(&it.body, Body::Component(it) if components::parts_of(it).iter().any(|it| it == name))
         });
         let shards = |it: &outrigger_resources::Resource| match &it.body {
-            Body::Component(it) if it.head.name == name => components::sharded::shards_of(it),
+            Body::Component(it) if it.head.name == name => components::parts_of(it),
             _ => Vec::new(),
         };
         let (shards, mut known) =
@@ -179,5 +185,5 @@ fn actor_store<'a>(loaded: &'a Loaded, app: &'a AppSettings) -> &'a str {
 }
 
 fn is_cache(body: &Body) -> bool {
-    matches!(body, Body::Component(it) if components::cached::is_cache(it))
+    matches!(body, Body::Component(it) if factory::is_cache(it))
 }

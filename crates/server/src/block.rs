@@ -3,12 +3,13 @@
 use crate::{
     Components, FoldedPath, HealthWatch, Host, Queue,
     errors::Entry,
+    factory::{Assembly, Factory},
     grpc::{Methods, Rpc},
     http::route::{Route, Table},
     metrics::{Declared, Sample},
     problems::{Apps, ListedProblem},
 };
-use outrigger_command::CommandSet;
+use outrigger_command::{CommandSet, failure::Failure};
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::GetMetadataResponse;
@@ -48,6 +49,19 @@ pub struct Description {
 pub trait Block: Sync {
     /// Lists the block's parts.
     fn describe(&self) -> Description;
+
+    /// The factories of its component types.
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[]
+    }
+
+    /// All components have been built, for a start or for a reload that may still be refused.
+    ///
+    /// # Errors
+    /// If they do not fit together.
+    fn assembled(&self, _assembly: &mut Assembly<'_>) -> Result<(), Failure> {
+        Ok(())
+    }
 
     /// The host is new, and the embedded store is available as `space`. Without a store this is not called.
     fn open(&self, _host: &Host, _space: &Space) {}

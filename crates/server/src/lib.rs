@@ -33,6 +33,7 @@ pub mod calls;
 pub mod clock;
 pub mod components;
 pub mod errors;
+pub mod factory;
 pub mod grpc;
 pub mod health;
 mod host;

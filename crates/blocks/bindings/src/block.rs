@@ -4,7 +4,7 @@ use crate::api::{self, InputBindings};
 use outrigger_kernel::BoxFuture;
 use outrigger_server::{
     Block, Description, FoldedPath, HealthWatch, Host, calls::presence::unless_on_standby,
-    problems::ListedProblem,
+    factory::Factory, problems::ListedProblem,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -22,6 +22,10 @@ impl Block for BindingsBlock {
             metrics: crate::metrics::DECLARED,
             ..Description::default()
         }
+    }
+
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[&api::factory::BindingFactory]
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {

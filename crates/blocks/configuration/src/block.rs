@@ -2,7 +2,7 @@
 
 use crate::{api, command::Command};
 use outrigger_command::CommandSet;
-use outrigger_server::{Block, Components, Description, Host};
+use outrigger_server::{Block, Components, Description, Host, factory::Factory};
 use std::sync::Arc;
 
 /// The block of configuration and feature flags.
@@ -21,6 +21,10 @@ impl Block for ConfigurationBlock {
             tables: Some(0x0500..=0x05ff),
             ..Description::default()
         }
+    }
+
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[&api::factory::ConfigurationFactory]
     }
 
     fn use_components(&self, host: &Arc<Host>, components: &Components) {

@@ -14,6 +14,7 @@ use outrigger_keyspace::Space;
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use outrigger_server::{
     Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host, Queue,
+    factory::Factory,
     metrics::Sample,
     problems::{Apps, ListedProblem},
 };
@@ -35,6 +36,10 @@ impl Block for EventsBlock {
             commands: Some(CommandSet::of::<Command>()),
             tables: Some(0x0200..=0x02ff),
         }
+    }
+
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[&api::factory::PubsubFactory]
     }
 
     fn open(&self, host: &Host, space: &Space) {

@@ -2,7 +2,7 @@
 
 use crate::{api, command::Command};
 use outrigger_command::CommandSet;
-use outrigger_server::{Block, Description};
+use outrigger_server::{Block, Description, factory::Factory};
 
 /// The block of locks, sessions, barriers and groups.
 #[derive(Debug)]
@@ -19,5 +19,9 @@ impl Block for LocksBlock {
             commands: Some(CommandSet::of::<Command>()),
             ..Description::default()
         }
+    }
+
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[&api::factory::LockFactory]
     }
 }

@@ -1,7 +1,7 @@
 //! The description of the block.
 
 use crate::api;
-use outrigger_server::{Block, Description};
+use outrigger_server::{Block, Description, factory::Factory};
 
 /// The block of secret stores.
 #[derive(Debug)]
@@ -17,5 +17,9 @@ impl Block for SecretsBlock {
             metrics: crate::metrics::DECLARED,
             ..Description::default()
         }
+    }
+
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[&api::factory::SecretFactory]
     }
 }

@@ -1,12 +1,14 @@
 //! The description of the block, and the component `state.sharded`.
 
 use crate::{ShardSettings, Sharded, api, command::Command, metrics};
-use outrigger_command::CommandSet;
+use outrigger_command::{CommandSet, failure::Failure};
 use outrigger_kernel::BoxFuture;
 use outrigger_server::{
     Block, Component, Description, Host,
+    factory::{Assembly, Factory},
     problems::{ListedProblem, Severity, command_line},
 };
+use outrigger_state::api::factory::StoreFactory;
 use std::{
     sync::{Arc, OnceLock, PoisonError, Weak},
     time::Duration,
@@ -135,6 +137,14 @@ impl Block for ShardsBlock {
             commands: Some(CommandSet::of::<Command>()),
             ..Description::default()
         }
+    }
+
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[&StoreFactory(api::factory::ShardedType)]
+    }
+
+    fn assembled(&self, assembly: &mut Assembly<'_>) -> Result<(), Failure> {
+        api::factory::check_shards_apart(assembly)
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {

@@ -8,8 +8,8 @@ use futures_util::future::{join_all, try_join_all};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
-    ANSWER_BYTES_MAX, AnyStore, ApplyError, Change, ExternalStore, GetError, Item, Listing,
-    OPERATIONS_MAX, Refusal, Set, StoredKey,
+    ANSWER_BYTES_MAX, AnyStore, ApplyError, Capabilities, Capability, Change, ExternalStore,
+    GetError, Item, Listing, OPERATIONS_MAX, Refusal, Set, StoredKey,
 };
 use outrigger_work::planted::Bug;
 use std::{collections::BTreeMap, time::Duration};
@@ -35,6 +35,9 @@ fn without_epoch<'a>(etag: &'a str, place: &Place) -> Option<&'a str> {
 }
 
 impl Sharded {
+    /// What a sharded store can do.
+    pub const CAPABILITIES: Capabilities = Capabilities::EXTERNAL;
+
     /// The shard key of a stored key that has been [checked](Sharded::checked).
     pub(crate) fn shard_key<'a>(&self, stored: &'a str) -> &'a str {
         self.prefix.shard_key(stored).unwrap_or_default()
@@ -442,6 +445,10 @@ impl ExternalStore for Sharded {
 
     fn key_prefix(&self) -> &str {
         &self.prefix.0
+    }
+
+    fn provides(&self) -> Capabilities {
+        Self::CAPABILITIES.without(Capability::ActorKeys)
     }
 
     fn capabilities(&self) -> &'static [&'static str] {

@@ -12,9 +12,10 @@ use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
 use outrigger_server::{
     Block, Component, Description, Host,
     clock::instant,
+    factory::Factory,
     problems::{ListedProblem, Severity, command_line},
 };
-use outrigger_state::Store;
+use outrigger_state::{Store, api::factory::StoreFactory};
 use outrigger_work::{Slot, Slots};
 use std::{
     collections::BTreeSet,
@@ -261,6 +262,10 @@ impl Block for SitesBlock {
             tables: Some(0x0f00..=0x0fff),
             ..Description::default()
         }
+    }
+
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[&StoreFactory(api::factory::ReplicatedType)]
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {

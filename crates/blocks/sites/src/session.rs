@@ -11,8 +11,9 @@ use crate::{
 use outrigger_kernel::{BoxFuture, Deadline, logical, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, Tx, limits};
 use outrigger_state::{
-    ANSWER_BYTES_MAX, AnyStore, ApplyError, CONTEXT, Change, Concurrency, ExternalStore, GetError,
-    IllegalKey, Item, Listed, Listing, OPERATIONS_MAX, Refusal, Store, expiry,
+    ANSWER_BYTES_MAX, AnyStore, ApplyError, CONTEXT, Capabilities, Capability, Change, Concurrency,
+    ExternalStore, GetError, IllegalKey, Item, Listed, Listing, OPERATIONS_MAX, Refusal, Store,
+    expiry,
 };
 use prost::Message;
 use std::{
@@ -42,6 +43,9 @@ pub struct Session {
 }
 
 impl Session {
+    /// What a replicated store can do.
+    pub const CAPABILITIES: Capabilities = Capabilities::EXTERNAL.without(Capability::OneSite);
+
     /// For a request with this context, which may be empty.
     #[must_use]
     pub fn new(site: Arc<Site>, context: &str) -> Self {
@@ -317,6 +321,10 @@ impl ExternalStore for Session {
     /// Each site has its own mark. A replicated one could be written only by the writer, and would show as a conflict.
     fn places_of_mark(&self) -> Option<Vec<AnyStore>> {
         Some(vec![Store::new(self.site.space.clone(), self.site.name.0.clone()).into()])
+    }
+
+    fn provides(&self) -> Capabilities {
+        Self::CAPABILITIES
     }
 
     fn capabilities(&self) -> &'static [&'static str] {

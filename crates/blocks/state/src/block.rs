@@ -3,12 +3,15 @@
 use crate::api::{
     self,
     cached::{self, Backlog, backlogs},
+    factory::{self, CacheFactory, PlainType, StoreFactory},
     pending::Marks,
 };
+use outrigger_command::failure::Failure;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Block, Components, Description, FromStore, Host, Queue,
+    factory::{Assembly, Factory},
     metrics::Sample,
     problems::{Apps, ListedProblem},
 };
@@ -30,6 +33,14 @@ impl Block for StateBlock {
             tables: Some(0x0100..=0x01ff),
             ..Description::default()
         }
+    }
+
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[&StoreFactory(PlainType), &CacheFactory]
+    }
+
+    fn assembled(&self, assembly: &mut Assembly<'_>) -> Result<(), Failure> {
+        factory::assembled(assembly)
     }
 
     fn open(&self, host: &Host, space: &Space) {

@@ -1,6 +1,6 @@
 //! The interface that connectors implement for external state stores such as Redis.
 
-use crate::{AnyStore, ApplyError, Change, GetError, Guarded, Item, Listed, Listing};
+use crate::{AnyStore, ApplyError, Capabilities, Change, GetError, Guarded, Item, Listed, Listing};
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -161,6 +161,11 @@ pub trait ExternalStore: Send + Sync + 'static {
     /// Where its keys are, without credentials. Two components with the same location have the same keys.
     fn location(&self) -> Option<&str> {
         None
+    }
+
+    /// What it can do. A layer on other stores says that itself.
+    fn provides(&self) -> Capabilities {
+        Capabilities::of_system(self.capabilities(), self.can_list())
     }
 
     /// Its capabilities, as the metadata API names them, such as `ETAG` and `TRANSACTIONAL`.

@@ -2,7 +2,8 @@
 //! [`Item`], the result of a read.
 
 use crate::{
-    ApplyError, Change, ExternalStore, GetError, IllegalKey, KEYS_PER_READ_MAX, Listing, etag,
+    ApplyError, Capability, Change, ExternalStore, GetError, IllegalKey, KEYS_PER_READ_MAX,
+    Listing, etag,
     tables::{ENTRIES, Region},
 };
 use bytes::Bytes;
@@ -202,10 +203,7 @@ impl AnyStore {
     /// Whether several changes are applied atomically.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
-        match self {
-            Self::Embedded(_) => true,
-            Self::External(store) => store.capabilities().contains(&"TRANSACTIONAL"),
-        }
+        self.capabilities().has(Capability::Transactions)
     }
 
     /// Whether it is known to keep its keys where `other` does.
@@ -226,13 +224,13 @@ impl AnyStore {
     /// Whether its values have etags.
     #[must_use]
     pub fn has_etags(&self) -> bool {
-        !matches!(self, Self::External(store) if !store.capabilities().contains(&"ETAG"))
+        self.capabilities().has(Capability::Etags)
     }
 
     /// Whether it can list its keys.
     #[must_use]
     pub fn can_list(&self) -> bool {
-        !matches!(self, Self::External(store) if !store.can_list())
+        self.capabilities().has(Capability::Listing)
     }
 
     /// A page of entries, see [`ExternalStore::list`].

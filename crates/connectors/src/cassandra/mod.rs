@@ -259,6 +259,6 @@ impl ExternalStore for CassandraStore {
     }
 
     fn capabilities(&self) -> &'static [&'static str] {
-        &["TTL"]
+        crate::state::CASSANDRA
     }
 }

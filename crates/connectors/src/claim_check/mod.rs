@@ -9,7 +9,7 @@ use outrigger_resources::{Issue, Settings, spellings};
 use std::{path::Path, sync::Arc};
 
 /// The setting that names the store.
-pub const STORE: &str = "claimCheckStore";
+pub const STORE: &str = outrigger_events::api::factory::CLAIM_CHECK_STORE;
 const THRESHOLD: &str = "claimCheckThreshold";
 const THRESHOLD_BYTES_DEFAULT: u64 = 256 * 1024;
 

@@ -507,7 +507,7 @@ impl ExternalStore for StateStore {
     }
 
     fn capabilities(&self) -> &'static [&'static str] {
-        &["ETAG", "TRANSACTIONAL", "TTL"]
+        crate::state::TRANSACTIONAL
     }
 }
 

@@ -393,7 +393,11 @@ impl ExternalStore for RedisState {
     }
 
     fn capabilities(&self) -> &'static [&'static str] {
-        if self.client.is_cluster() { &["ETAG", "TTL"] } else { &["ETAG", "TRANSACTIONAL", "TTL"] }
+        if self.client.is_cluster() {
+            crate::state::REDIS_CLUSTER
+        } else {
+            crate::state::TRANSACTIONAL
+        }
     }
 }
 

@@ -1,16 +1,14 @@
 //! What building the components would find in their settings, as far as that shows without their servers.
 
 use super::{Files, Group, VARIABLE_NOT_SET};
-use crate::{
-    components::{ENV_SECRETS, encryption, pipelines, retention, sharded},
-    settings::app::AppSettings,
-};
+use crate::{blocks::BLOCKS, components::pipelines, settings::app::AppSettings};
 use outrigger_command::Environment;
 use outrigger_connectors::metadata::{self, ServedBy};
 use outrigger_resources::{
     Body, Component, Issue, Settings, Severity, ValueSource, resolve, resolve_headers, resolve_tls,
     spellings::nearest, system::is_unresolved, type_catalog::Block,
 };
+use outrigger_secrets::api::factory::ENV_SECRETS;
 use outrigger_server::middleware::{self, MiddlewareContext, Spec};
 use std::collections::BTreeMap;
 
@@ -145,17 +143,12 @@ fn setting_findings(component: &Component, mut values: BTreeMap<String, String>)
     let served = if is_external { ServedBy::Connector } else { ServedBy::Embedded };
     let mut issues =
         metadata::keys(&component.type_name, &component.version, served).check(&settings);
-    issues.extend(encryption::unfinished_switch(component, &settings));
     values.retain(|_, value| value != NOT_KNOWN);
     let settings = Settings::new(component, &values);
     issues.extend(settings.topic_scopes().err());
-    if Block::of(&component.type_name) == Some(Block::Pubsub) {
-        issues.extend(retention::issues(&settings, is_external));
+    if let Some(factory) = BLOCKS.factory(&component.type_name) {
+        issues.extend(factory.check(component, &settings, is_external));
     }
-    if sharded::is_sharded(component) && settings.text("shards").is_some() {
-        issues.extend(sharded::read_pins(&settings).err());
-    }
-    issues.extend(encryption::keys(component, &settings).err());
     issues
 }
 

@@ -12,7 +12,7 @@ pub use strictness::Strictness;
 
 use crate::{
     BLOCKS,
-    components::{gateway::compile_routes, local_secrets},
+    components::{facilities::variables, gateway::compile_routes},
     resources::{Cache, Loaded},
     settings::app::AppSettings,
 };
@@ -22,7 +22,7 @@ use outrigger_resources::{
     Body, Configuration, Issue, Origin, Resource, Settings, Severity,
     system::{self, App, AppGroup, ComponentSource, Extent, InForce, System},
 };
-use outrigger_secrets::{Metadata, Secret};
+use outrigger_secrets::{Metadata, Secret, api::factory::open_local};
 use outrigger_server::middleware::MiddlewareContext;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -287,8 +287,9 @@ impl<'a> Group<'a> {
             let env = |name: &str| environment.get(name).map(str::to_owned);
             let (values, _) =
                 outrigger_resources::resolve(store, &|_, _, _| Ok(String::new()), &env);
+            let variables = variables(app, environment, store);
             let secrets =
-                match local_secrets(app, environment, store, &Settings::new(store, &values)) {
+                match open_local(store, &Settings::new(store, &values), &app.folder, variables) {
                     Ok(None) => continue,
                     // A local store has its secrets in memory, and answers at once.
                     Ok(Some(opened)) => Ok(opened

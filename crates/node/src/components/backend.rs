@@ -19,33 +19,15 @@
 //! `ignoreErrors: true` turns "fails" into "left out", and `false` the other way round. What is left out is reported at the
 //! start, and to every caller.
 
-use crate::{resources::is_in_dapr_home, settings::node::ComponentsMode};
+use crate::{blocks::BLOCKS, resources::is_in_dapr_home, settings::node::ComponentsMode};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::{build_features, pluggable::Offer};
 use outrigger_resources::{
     Component, ValueSource, spellings,
     type_catalog::{self, Block, HostPort, Provision},
 };
-
-/// The setting by which a component of another system's type asks for the embedded store.
-pub(super) const EMBEDDED: &str = "embedded";
-
-/// Types of bindings and key stores that need no external system.
-const LOCAL_TYPES: [&str; 4] =
-    ["bindings.cron", "bindings.localstorage", "crypto.dapr.jwks", "crypto.dapr.localstorage"];
-
-/// The backend that serves a component.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Backend {
-    /// The system that the component names, through a connector.
-    External,
-    /// The durable engine.
-    Engine,
-    /// The memory engine.
-    Memory,
-    /// A local source: a file of secrets, the environment.
-    Local,
-}
+pub(crate) use outrigger_server::factory::Backend;
+use outrigger_server::factory::EMBEDDED;
 
 /// The backend of a component, and a notice for the user if the type alone does not determine it.
 type Decision = (Backend, Option<String>);
@@ -146,7 +128,9 @@ fn decide_in_complete_build(
             Ok((Backend::Engine, None))
         }
         Some(Provision::Memory) if is_store || secrets => Ok((Backend::Memory, None)),
-        Some(Provision::Local) if secrets || is_local_type(&component.type_name) => {
+        Some(Provision::Local)
+            if secrets || BLOCKS.factory_naming(&component.type_name).is_some() =>
+        {
             Ok((Backend::Local, None))
         }
         _ if has_connector && !is_store => Ok((Backend::External, None)),
@@ -163,10 +147,6 @@ fn decide_in_complete_build(
             Err(Unserved { why, instead: None })
         }
     }
-}
-
-fn is_local_type(type_name: &str) -> bool {
-    LOCAL_TYPES.iter().any(|known| known.eq_ignore_ascii_case(type_name))
 }
 
 fn decide_external(

@@ -70,9 +70,9 @@ impl Builder<'_> {
         if !has_credentials && endpoint.head.scopes.is_empty() {
             self.endpoints.push((endpoint.head.clone(), built.clone()));
         }
-        self.built.insert(name.clone(), Arc::new(built));
-        self.built.endpoints.push(name.clone());
-        self.issues.extend(issues);
+        self.assembly.built.insert(name.clone(), Arc::new(built));
+        self.assembly.built.endpoints.push(name.clone());
+        self.assembly.issues.extend(issues);
         Ok(())
     }
 }

@@ -82,7 +82,7 @@ impl Builder<'_> {
     pub(super) fn add_gateway(&mut self, loaded: &Loaded) -> Result<(), Failure> {
         let Some(settings) = &self.app.gateway else { return Ok(()) };
         let context = self.node.middleware_context();
-        let previous = self.previous.and_then(Gateway::among);
+        let previous = self.assembly.previous.and_then(Gateway::among);
         let AppSettings { id, namespace, .. } = self.app;
         let (table, issues) = compile_routes(
             loaded,
@@ -93,9 +93,11 @@ impl Builder<'_> {
             previous.map(|it| it.table()),
         );
         let table = usable(table, &issues)?;
-        self.issues.extend(issues);
-        self.notices.extend(table.notices.iter().cloned());
-        self.built.insert(String::new(), Arc::new(Gateway::open(table, settings, previous)?));
+        self.assembly.issues.extend(issues);
+        self.assembly.notices.extend(table.notices.iter().cloned());
+        self.assembly
+            .built
+            .insert(String::new(), Arc::new(Gateway::open(table, settings, previous)?));
         Ok(())
     }
 }

@@ -63,19 +63,23 @@ impl Builder<'_> {
     /// Builds both pipelines. A missing component is an error, since skipping it could let forbidden requests pass.
     pub(super) fn add_pipelines(&mut self, components: &[&Component]) -> Result<(), Failure> {
         let [(api_place, before_api), (app_place, before_app)] = of(self.configuration, self.app);
-        self.built.http_pipeline = self.pipeline(api_place, before_api, components)?;
-        self.built.app_pipeline = self.pipeline(app_place, before_app, components)?;
+        self.assembly.built.http_pipeline = self.pipeline(api_place, before_api, components)?;
+        self.assembly.built.app_pipeline = self.pipeline(app_place, before_app, components)?;
         let served = components.iter().filter(|one| TYPES.contains(&one.type_name.as_str()));
         for component in served {
             let (name, kind) = (&component.head.name, &component.type_name);
             if before_api.iter().chain(before_app).any(|handler| handler.name == *name) {
-                self.register(component, &[], None);
+                self.register(component, Vec::new(), None);
             } else if self.app.gateway.is_none() {
-                self.notices.push(format!("{name} ({kind}) has no effect: no pipeline names it"));
+                self.assembly
+                    .notices
+                    .push(format!("{name} ({kind}) has no effect: no pipeline names it"));
             }
         }
         if !before_app.is_empty() && self.app.channel.as_ref().is_some_and(|app| app.is_grpc()) {
-            self.notices.push("appHttpPipeline has no effect: the app speaks gRPC".to_owned());
+            self.assembly
+                .notices
+                .push("appHttpPipeline has no effect: the app speaks gRPC".to_owned());
         }
         Ok(())
     }
@@ -91,7 +95,7 @@ impl Builder<'_> {
             let Handler { name, type_name, selector, .. } = handler;
             let component = component_of(handler, place, components, self.app, self.configuration)?;
             if !selector.is_empty() {
-                self.notices.push(format!(
+                self.assembly.notices.push(format!(
                     "the selector of {name} in {place} has no effect: every request passes the handler"
                 ));
             }

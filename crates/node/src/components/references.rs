@@ -4,17 +4,20 @@
 //! A secret that is missing becomes an empty setting, unless that setting protects something. A lookup that fails never does: the store's last answer stays in use, and
 //! without one the component cannot be built.
 
-use super::{Builder, encryption::is_key_setting};
+use super::Builder;
+use crate::blocks::BLOCKS;
 use futures_util::future::join_all;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::pluggable::Link;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_resources::{
     Body, Component, HttpEndpoint, INIT_TIMEOUT_DEFAULT, Origin, resolve_headers, resolve_tls,
-    type_catalog::Block,
 };
 use outrigger_secrets::{Metadata, Secret, SecretError, api::SecretComponent};
-use outrigger_server::Components;
+use outrigger_server::{
+    Components,
+    factory::{Factory, Stage},
+};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -118,17 +121,12 @@ impl Builder<'_> {
         let types = components.iter().map(|component| component.type_name.as_str());
         let offers = self.node.sockets.find(types).await.into_iter();
         self.offers = offers.map(|(kind, offer)| (kind.to_owned(), offer)).collect();
-        let is_store = |one: &&Component| Block::of(&one.type_name) == Some(Block::SecretStores);
+        let stage = |one: &&Component| {
+            BLOCKS.factory(&one.type_name).map(Factory::stage).unwrap_or_default()
+        };
         let (mut stores, mut others): (Vec<_>, Vec<_>) =
-            components.iter().copied().partition(is_store);
-        // State stores come last, since their outboxes may publish to brokers, and after them those that are made of others.
-        others.sort_by_key(|one| {
-            (
-                Block::of(&one.type_name) == Some(Block::State),
-                super::cached::is_cache(one),
-                super::sharded::is_sharded(one),
-            )
-        });
+            components.iter().copied().partition(|one| stage(one) == Stage::Secrets);
+        others.sort_by_key(stage);
         while !stores.is_empty() {
             let store = stores.remove(first_independent(&stores));
             self.fetch(wanted([store], [])).await;
@@ -145,7 +143,7 @@ impl Builder<'_> {
     async fn fetch(&mut self, mut wanted: Wanted) {
         let Fetched { answers, failures, .. } = &mut self.fetched;
         wanted.retain(|place| !answers.contains_key(place) && !failures.contains_key(place));
-        let (world, built) = (&*self.node.world, &self.built);
+        let (world, built) = (&*self.node.world, &self.assembly.built);
         let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
         let earlier = |place: &Place| self.previous_secrets?.answers.get(place);
         let lookups = wanted.iter().map(|place| {
@@ -163,7 +161,9 @@ impl Builder<'_> {
         for (outcome, place) in join_all(lookups).await.into_iter().zip(&wanted) {
             if let (Err(why), Some(_)) = (&outcome, earlier(place)) {
                 let (store, name) = place;
-                self.notices.push(format!("the secret {name} of {store} stays as it was: {why}"));
+                self.assembly
+                    .notices
+                    .push(format!("the secret {name} of {store} stays as it was: {why}"));
             }
             let answer = outcome.map_err(|why| failures.insert(place.clone(), why)).ok();
             answers
@@ -201,14 +201,8 @@ impl Builder<'_> {
     ) -> Result<Option<Arc<Link>>, String> {
         let Some(Ok(offer)) = self.offers.get(&component.type_name) else { return Ok(None) };
         let mut settings = settings.clone();
-        // The keys protect the values from the store.
-        settings.retain(|name, _| !is_key_setting(name));
-        if Block::of(&component.type_name) == Some(Block::Pubsub) {
-            // As in Dapr, the consumer group defaults to the app id.
-            let group = settings.entry("consumerID".to_owned()).or_default();
-            if group.trim().is_empty() {
-                group.clone_from(&self.app.id);
-            }
+        if let Some(factory) = BLOCKS.factory(&component.type_name) {
+            factory.prepare_for_plugin(&mut settings, &self.app.id);
         }
         let (name, in_time) = (&component.head.name, component.init_timeout);
         let app = outrigger_server::storage_name(&self.app.namespace, &self.app.id);

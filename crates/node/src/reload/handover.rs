@@ -1,6 +1,6 @@
 //! What a reload makes sure of before it gives up components: that their successors work, and that no acknowledged work stays behind.
 
-use crate::{blocks::BLOCKS, resources::Loaded};
+use crate::{blocks::BLOCKS, components::Fingerprint, resources::Loaded};
 use futures_util::future::{join_all, try_join_all};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::{Deadline, Wall, World, within};
@@ -22,45 +22,34 @@ const UNANSWERED_MAX: u32 = 720;
 const HOLDS_UP_OTHERS: &str =
     "until then no other change of the files applies: undo this one if another is urgent";
 
-/// One version of an app's components.
-pub(super) struct Version<'a> {
-    pub(super) loaded: &'a Loaded,
-    pub(super) built: &'a Components,
-}
-
-/// Checks that `new` can replace `old`. Returns the queues to [keep](keep_until_empty) after that.
+/// Checks that `new`, which is built from `loaded`, can replace `old`. Returns the queues to [keep](keep_until_empty) after that.
 pub(super) async fn prepare(
     host: &Host,
-    old: &Version<'_>,
-    new: &Version<'_>,
+    old: &Components,
+    new: &Components,
+    loaded: &Loaded,
 ) -> Result<Vec<Box<dyn Queue>>, Failure> {
     let world = &*host.world;
-    let before = old.loaded.components(&host.app_id, &host.namespace);
-    let after = new.loaded.components(&host.app_id, &host.namespace);
-    let changed = after.iter().filter(|new| !before.iter().any(|old| has_same_settings(old, new)));
-    let trials = Vec::from_iter(changed.map(|it| try_out(world, it, old.built, new.built)));
+    let after = loaded.components(&host.app_id, &host.namespace);
+    let changed = after.iter().filter(|it| {
+        let [before, after] = [old, new].map(|all| all.of::<Fingerprint>().get(&it.head.name));
+        // A part of another component has none, and is tried in any case.
+        after.is_none() || before != after
+    });
+    let trials = Vec::from_iter(changed.map(|it| try_out(world, it, old, new)));
     try_join_all(trials).await?;
 
-    let queues = Vec::from_iter(
-        BLOCKS.iter().flat_map(|block| block.abandoned_queues(old.built, new.built)),
-    );
+    let queues = Vec::from_iter(BLOCKS.iter().flat_map(|block| block.abandoned_queues(old, new)));
     // A component that is still in the files has been taken from this app, which must not wait for anything.
     let is_revoked = |name: &str| {
-        !new.built.registered.iter().any(|it| it.name == name)
-            && new.loaded.component_names(false).any(|it| it == name)
+        !new.registered.iter().any(|it| it.name == name)
+            && loaded.component_names(false).any(|it| it == name)
     };
     let awaited =
         queues.iter().filter(|queue| queue.is_ordered() && !is_revoked(queue.component()));
     let drains = Vec::from_iter(awaited.map(|queue| drain(world, &**queue)));
     try_join_all(drains).await?;
     Ok(queues)
-}
-
-/// Whether they differ at most in their scopes and their places in the files.
-fn has_same_settings(one: &Component, other: &Component) -> bool {
-    let [entries, others] =
-        [one, other].map(|it| it.metadata.iter().map(|entry| (&entry.name, &entry.value)));
-    one.head.name == other.head.name && one.type_name == other.type_name && entries.eq(others)
 }
 
 /// Refuses `component` if its system does not answer, and the one that it replaces works.

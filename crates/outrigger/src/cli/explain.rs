@@ -57,6 +57,7 @@ pub(super) fn run(args: &ExplainArgs) -> Outcome {
 fn table(name: &str) -> Option<String> {
     let blocks = BLOCKS.descriptions();
     let (head, rows): (_, BTreeSet<String>) = match name {
+        "state-features" => return Some(outrigger_node::state_features::table()),
         "api-errors" => {
             let row = |it: &&Entry| {
                 format!("| `{}` | {} | {:?} | {} |\n", it.code, it.http, it.grpc, it.remedy)

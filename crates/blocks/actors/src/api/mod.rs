@@ -25,7 +25,7 @@ mod stream;
 mod times;
 
 pub use operation::ActorPolicy;
-pub use store::StoreFacts;
+pub use outrigger_state::api::factory::actor_store::StoreFacts;
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

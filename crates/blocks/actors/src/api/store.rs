@@ -8,30 +8,19 @@ use crate::{
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{StoreFault, TransactError, Tx};
 use outrigger_server::{
-    Component, Host,
+    Host,
     errors::{Fault, catalogue},
     trace::Trace,
 };
-use outrigger_state::{KEY_SEPARATOR, api::Scope};
+use outrigger_state::{
+    Capability, Feature, KEY_SEPARATOR, Lacking,
+    api::Scope,
+    api::factory::actor_store::{self, StoreFacts},
+};
 use std::{sync::Mutex, time::Duration};
 
 /// The timeout of the read that shows whether the store answers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// What actors must know of the state store of its name.
-#[derive(Clone, Debug)]
-pub struct StoreFacts {
-    /// Whether it has `actorStateStore`.
-    pub is_for_actors: bool,
-    /// Whether it has shards or sites. A move leaves the keys of actors behind, and an actor would be active at each site.
-    pub is_spread: bool,
-    /// Its type, such as `state.redis`.
-    pub type_name: String,
-    /// A hash of its type and settings.
-    pub settings: u64,
-}
-
-impl Component for StoreFacts {}
 
 /// The name and the settings of the store that actors use. The name stays, since the app has their state in memory.
 #[derive(Default)]
@@ -39,9 +28,7 @@ pub(super) struct UsedStore(Mutex<Option<(String, u64)>>);
 
 /// The store that the components give to actors now.
 fn named(host: &Host) -> String {
-    let components = host.components.load();
-    let marked = components.of::<StoreFacts>().iter().find(|(_, it)| it.is_for_actors);
-    marked.map_or("statestore", |(name, _)| name).to_owned()
+    actor_store::among(&host.components.load()).to_owned()
 }
 
 fn settings(host: &Host, name: &str) -> Option<u64> {
@@ -120,14 +107,17 @@ pub(super) fn open<'a>(
     super::operation::check(actor)?;
     let name = super::operation::find(host)?.store.choose(host);
     let refused = |message| Fault::new(&catalogue::ACTOR_RUNTIME_NOT_FOUND, message);
-    if host.components.load().of::<StoreFacts>().get(&name).is_some_and(|it| it.is_spread) {
-        return Err(refused(format!(
-            "actors cannot use {name}, since it is sharded or replicated"
-        )));
-    }
-    Scope::open(host, trace, &name, &[actor.0, actor.1, ""].join(KEY_SEPARATOR)).map_err(|fault| {
+    let start = [actor.0, actor.1, ""].join(KEY_SEPARATOR);
+    let scope = Scope::open(host, trace, &name, &start).map_err(|fault| {
         refused(format!("actors have no state store: {}", fault.message().trim_end_matches('.')))
-    })
+    })?;
+    match scope.capabilities().check(Feature::Actors) {
+        // Without transactions, actors can still read.
+        Err(Lacking { capability, .. }) if capability != Capability::Transactions => {
+            Err(refused(format!("actors cannot use {name}, since it {capability}")))
+        }
+        _ => Ok(scope),
+    }
 }
 
 /// Holds back a reminder that has failed while the store is missing or away, so that an outage does not use up its retries.

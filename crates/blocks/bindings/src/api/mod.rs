@@ -6,7 +6,9 @@
 //! ```
 
 pub(crate) mod codes;
+mod cron;
 mod deliver;
+pub(crate) mod factory;
 mod grpc;
 pub mod http;
 mod inputs;

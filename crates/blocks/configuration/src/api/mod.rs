@@ -2,6 +2,7 @@
 
 mod callback;
 pub(crate) mod codes;
+pub(crate) mod factory;
 mod feeds;
 pub mod flags;
 mod follower;

@@ -5,6 +5,7 @@
 //! error response.
 
 pub(crate) mod codes;
+pub(crate) mod factory;
 mod grpc;
 pub mod http;
 mod operation;

@@ -7,6 +7,7 @@ pub mod dead_letters;
 mod deliver;
 mod event_types;
 pub(crate) mod external_problems;
+pub mod factory;
 mod grpc;
 pub mod http;
 mod keyed;

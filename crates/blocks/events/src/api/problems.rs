@@ -2,6 +2,7 @@
 
 use super::readers::Readers;
 use crate::{
+    relay::OUTBOX,
     survey::{self, DeadLetters, Lag, Registered},
     tables::{Attempts, RELAY_QUEUES},
 };
@@ -20,8 +21,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 pub(super) const LATE_AFTER: Duration = Duration::from_secs(60);
 /// How the names of the groups of `outrigger topic tail` begin.
 const TAIL_GROUP: &str = "outrigger-tail-";
-/// How the name of a broker begins that holds an outbox, and how that of one with copies of dead letters ends.
-const OUTBOX: &str = "outbox:";
+/// How the name of a broker with copies of dead letters ends.
 const COPIES: &str = "/dead-letters";
 /// How many queues of an outbox are searched for their app.
 const QUEUES_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };

@@ -18,6 +18,7 @@ mod outgoing;
 mod refusals;
 
 pub use batches::forward;
+pub(crate) use outbox::OUTBOX;
 pub use outbox::Relay;
 pub(crate) use outgoing::Outgoing;
 pub(crate) use refusals::{REFUSED, REFUSED_TOPIC};

@@ -38,6 +38,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_128;
 
+/// How the name of a broker begins that holds an outbox. No component has a colon in its name.
+pub(crate) const OUTBOX: &str = "outbox:";
 /// The group that reads the topic of a relay.
 const GROUP: &str = "relay";
 /// The ordering key of all relayed messages.
@@ -115,6 +117,12 @@ async fn relay(broker: &Broker, queue: &str, forwarder: Forwarder) {
 }
 
 impl Relay {
+    /// The name of the broker in which the events of a state `store` wait.
+    #[must_use]
+    pub fn broker_name(namespace: &str, store: &str) -> String {
+        format!("{OUTBOX}{}", outrigger_server::storage_name(namespace, store))
+    }
+
     /// Starts forwarding the messages that `app` hands over in `broker` to `topic` of `to`. Those that it has handed over
     /// for other topics go to these. It does not wait for the store, which a node needs its majority for.
     ///

@@ -2,6 +2,7 @@
 
 pub mod barriers;
 pub(crate) mod codes;
+pub(crate) mod factory;
 mod fence;
 pub mod groups;
 mod grpc;

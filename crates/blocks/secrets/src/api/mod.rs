@@ -1,6 +1,7 @@
 //! Secrets API over HTTP and gRPC.
 
 pub(crate) mod codes;
+pub mod factory;
 mod grpc;
 pub mod http;
 mod operation;

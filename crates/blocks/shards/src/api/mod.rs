@@ -1,6 +1,7 @@
 //! The shards of a store over HTTP.
 
 pub(crate) mod codes;
+pub(crate) mod factory;
 pub mod http;
 pub mod messages;
 

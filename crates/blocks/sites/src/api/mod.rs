@@ -2,6 +2,7 @@
 
 pub(crate) mod codes;
 pub mod collections;
+pub mod factory;
 pub mod http;
 pub mod messages;
 

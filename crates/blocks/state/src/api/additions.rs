@@ -5,7 +5,7 @@ use super::{
     operation::{StateStore, TRANSACT, WriteKind, apply_class, read_class},
 };
 use crate::{
-    AnyStore, ApplyError, Change, Tally,
+    AnyStore, ApplyError, Change, Feature, Tally,
     counter::{Additions, Striped},
 };
 use http::StatusCode;
@@ -43,13 +43,10 @@ pub(super) struct Increment {
 struct Turns(Vec<Mutex<()>>);
 
 impl AnyStore {
-    /// Whether its counters can expire. Sites merge stripes without their lifetimes, and a pluggable store need not tell when a key ends.
+    /// Whether its counters can expire.
     #[must_use]
     pub fn has_counter_lifetimes(&self) -> bool {
-        match self {
-            Self::Embedded(_) => true,
-            Self::External(store) => store.for_session("").is_none() && store.can_list(),
-        }
+        self.capabilities().check(Feature::CounterLifetimes).is_ok()
     }
 }
 
@@ -79,29 +76,19 @@ impl StateStore<'_> {
     }
 
     fn check_supports(&self, increment: &Increment) -> Result<(), Fault> {
-        let StateComponent { name, store: AnyStore::External(store), .. } = &*self.component else {
-            return Ok(());
-        };
-        let has_lifetime = increment.lifetime.is_some();
-        let needs = [
-            ("ETAG", true),
-            ("TRANSACTIONAL", has_lifetime || increment.marker.is_some()),
-            ("TTL", has_lifetime),
+        let StateComponent { name, store, .. } = &*self.component;
+        let features = [
+            Some(Feature::Counters),
+            increment.marker.is_some().then_some(Feature::Inbox),
+            increment.lifetime.is_some().then_some(Feature::CounterLifetimes),
         ];
-        let message = match needs
-            .iter()
-            .find(|(it, is_needed)| *is_needed && !store.capabilities().contains(it))
-        {
-            Some((lacking, _)) => format!(
-                "state store {name} lacks the capability {lacking}, which this addition needs"
-            ),
-            None if has_lifetime && !self.component.store.has_counter_lifetimes() => {
-                format!(
-                    "a counter of state store {name} cannot have a lifetime: put the period into its key"
-                )
-            }
-            None => return Ok(()),
-        };
+        let checked =
+            features.into_iter().flatten().try_for_each(|it| store.capabilities().check(it));
+        let Err(lacking) = checked else { return Ok(()) };
+        let mut message = format!("could not add to a counter of {name}: {lacking}");
+        if lacking.feature == Feature::CounterLifetimes {
+            message.push_str("; put the period into its key");
+        }
         Err(Fault::new(&codes::STATE_UNSUPPORTED, message))
     }
 

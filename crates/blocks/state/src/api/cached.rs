@@ -1,24 +1,17 @@
 //! The component `state.cached`: another state store of the app, with a [`Cache`] in front of it.
 
-use super::{
-    StateComponent, codes,
-    operation::{StateStore, TRANSACT, WriteKind, read_class},
-};
+use super::{StateComponent, operation::StateStore};
 use crate::{
-    Cache, CacheSettings, Change, Concurrency, EncryptionMark, GetError, Item,
-    apply::Guard,
+    Cache, CacheSettings, EncryptionMark,
     cache::backlog,
     metrics::{CacheMetrics, PENDING_WRITES},
     tables::{PENDING, WRITTEN},
 };
 use futures_util::future::join_all;
-use outrigger_coordination::Fence;
-use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Level, Space, StoreFault, Write};
-use outrigger_resilience::GaveUp;
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_server::{
     Component, Components, Host,
-    errors::{Effect, Fault},
     metrics::Sample,
     problems::{ListedProblem, Severity, command_line},
 };
@@ -99,7 +92,7 @@ pub(crate) async fn close_all(host: &Host) {
 }
 
 impl StateStore<'_> {
-    fn cache(&self) -> Option<&(Arc<Cache>, CacheMetrics)> {
+    pub(super) fn cache(&self) -> Option<&(Arc<Cache>, CacheMetrics)> {
         Some(self.cached.as_ref()?.running(self.host(), &self.component, self.mark.as_ref()))
     }
 
@@ -110,99 +103,6 @@ impl StateStore<'_> {
 
     pub(super) fn writes_back(&self) -> bool {
         self.cached.as_ref().is_some_and(|it| it.settings.writes_back)
-    }
-
-    /// Reads physical keys under the store's policy, unless its cache has them.
-    pub(super) async fn read_cached(
-        &self,
-        (operation, keys): (&'static str, &[String]),
-        deadline: Deadline,
-    ) -> Result<Result<(Vec<Option<Item>>, u64), GetError>, GaveUp> {
-        let shard = || self.shard_policy(keys.iter().map(String::as_str));
-        let Some((cache, metrics)) = self.cache() else {
-            return self
-                .run(operation, shard(), deadline, read_class, |_| {
-                    self.store().read(keys, self.oldest)
-                })
-                .await;
-        };
-        let is_bypassed = self.needs_fresh_values();
-        if !is_bypassed && let Some((items, age)) = cache.cached(keys) {
-            metrics.hits.add(1);
-            metrics.age.observe(age);
-            return Ok(Ok((items, 0)));
-        }
-        if is_bypassed || !cache.is_trusted() { &metrics.bypasses } else { &metrics.misses }.add(1);
-        let reading = |_| async {
-            let items = if is_bypassed {
-                cache.read_fresh(self.store(), keys).await
-            } else {
-                cache.read(keys).await
-            };
-            Ok((items?, 0))
-        };
-        Box::pin(self.run(operation, shard(), deadline, read_class, reading)).await
-    }
-
-    /// Like [`StateStore::write`], through the cache or into it.
-    pub(super) async fn write_cached(
-        &self,
-        kind: WriteKind,
-        mut changes: Vec<Change>,
-        conditions: (Vec<Fence>, Guard),
-        also: Vec<Write>,
-        deadline: Deadline,
-    ) -> Result<(), Fault> {
-        let Some((cache, _)) = self.cache() else {
-            return self.write(kind, changes, conditions, also, deadline).await;
-        };
-        // A cache accepts writes while its store is down, so it is the flush that asks the store.
-        if let Some(mark) = &self.mark {
-            self.written(kind, Ok(mark.check_known()))?;
-        }
-        let is_conditional =
-            |it: &Change| it.etag().is_some() || it.concurrency() != Concurrency::LastWrite;
-        let is_plain =
-            kind.0 != TRANSACT.0 && conditions.0.is_empty() && !changes.iter().any(is_conditional);
-        if !self.writes_back() {
-            let keys: Vec<_> = changes.iter().map(|it| it.key().to_owned()).collect();
-            // The store may refuse a pending write for ever, so it is replaced, and the flush is what writes through.
-            if is_plain
-                && cache.has_backlog()
-                && cache.pending(&keys).await.is_ok_and(|all| all.iter().any(Option::is_some))
-            {
-                self.encrypt(kind, &mut changes)?;
-                self.written(kind, Ok(cache.write_back(changes, deadline).await))?;
-                let flushed = cache.write_through(keys, deadline).await;
-                let flushed = flushed.map_err(|_| {
-                    StoreFault::Unknown("the write waits in the cache".to_owned()).into()
-                });
-                self.written(kind, Ok(flushed))?.end(false).await;
-                return Ok(());
-            }
-            let writing = cache.write_through(keys, deadline).await;
-            let writing = self.written(kind, Ok(writing.map_err(Into::into)))?;
-            let is_atomic = changes.len() == 1 || kind.0 == TRANSACT.0 || self.space().is_some();
-            let result = self.write(kind, changes, conditions, also, deadline).await;
-            match &result {
-                Err(fault) if fault.effect() == Some(Effect::Unknown) => drop(writing),
-                // A store that splits a request keeps the changes before the one that it refuses.
-                Err(fault) if fault.http().is_client_error() => {
-                    writing.end(!is_atomic).await;
-                }
-                _ => writing.end(true).await,
-            }
-            return result;
-        }
-        if !is_plain {
-            let message = format!(
-                "{} writes back, so it has no transactions, etags, first-write or fences: set its writes to through",
-                cache.settings().owner.1
-            );
-            return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
-        }
-        self.encrypt(kind, &mut changes)?;
-        self.written(kind, Ok(cache.write_back(changes, deadline).await))
     }
 }
 

@@ -5,6 +5,7 @@ pub mod answers;
 pub(crate) mod cached;
 pub(crate) mod codes;
 pub mod counters;
+pub mod factory;
 mod fences;
 mod grpc;
 pub mod http;

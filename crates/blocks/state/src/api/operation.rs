@@ -1,6 +1,7 @@
-//! State operations shared by HTTP and gRPC: applies key prefix, TTL and encryption, the store's resiliency policy, and metrics.
+//! State operations shared by HTTP and gRPC: applies key prefix and TTL, and hands the request to the [layers].
 
 mod faults;
+mod layers;
 mod shards;
 
 pub(super) use faults::{apply_class, item_error, read_class};
@@ -11,12 +12,13 @@ use super::{
 };
 use crate::{
     AnyStore, ApplyError, CONTEXT, Change, Concurrency, Consistency, Delete, Encryption,
-    EncryptionError, EncryptionMark, Item, KeyPrefix, Set, Ttl, api::codes, apply::Guard,
+    EncryptionMark, Item, KeyPrefix, Set, Ttl, api::codes, apply::Guard,
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
+use layers::{Commit, Layer, Read, STACK, STORED};
 use outrigger_coordination::Fence;
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Space, Write};
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_server::{
@@ -26,7 +28,7 @@ use outrigger_server::{
     errors::{Entry, Fault, malformed},
     names,
     observation::{EdgeKind, Observation},
-    policies::{ComponentPolicy, OpenAttempts, given_up},
+    policies::{ComponentPolicy, given_up},
     trace::Trace,
 };
 use outrigger_work::idempotency::Receipt;
@@ -45,9 +47,6 @@ pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL"];
 
 /// Most bytes of metadata that one request passes to a store. Each key gets a copy of the request's.
 const METADATA_BYTES_MAX: usize = 32 << 20;
-
-/// How often a request that yields to sagas reads values that keep changing, with a look at the marks after each read.
-const READS_MAX: u32 = 3;
 
 /// A state store.
 pub struct StateComponent {
@@ -365,7 +364,7 @@ impl StateStore<'_> {
 
     /// Reads one key.
     pub(super) async fn get(&self, key: &str, deadline: Deadline) -> Result<Option<Item>, Fault> {
-        self.decrypt(key, self.get_stored(key, deadline).await?)
+        self.get_through(STACK, self.physical(key)?, key, deadline).await
     }
 
     /// Reads one key, without decrypting its value.
@@ -384,49 +383,19 @@ impl StateStore<'_> {
         key: &str,
         deadline: Deadline,
     ) -> Result<Option<Item>, Fault> {
-        Ok(self.fetch(&[physical], Some(key), deadline).await?.pop().flatten())
+        self.get_through(STORED, physical, key, deadline).await
     }
 
-    /// Reads the `physical` keys. `single` is the key of a request that is no bulk read.
-    async fn fetch(
+    async fn get_through(
         &self,
-        physical: &[String],
-        single: Option<&str>,
+        layers: impl Layer,
+        physical: String,
+        key: &str,
         deadline: Deadline,
-    ) -> Result<Vec<Option<Item>>, Fault> {
-        let (mut earlier, mut attempts) = (None, 0);
-        self.count_uses(physical.iter().map(String::as_str), false);
-        loop {
-            let operation = if single.is_some() { "get" } else { "bulk_get" };
-            let result = self.read_cached((operation, physical), deadline).await;
-            let items = match single {
-                Some(key) => {
-                    self.read(result, &codes::STATE_GET, format_args!("get {key} from"))?
-                }
-                None => self.read(result, &codes::STATE_BULK_GET, "get keys from")?,
-            };
-            // Values that were the same before and after a look at the marks were free at that moment.
-            if !self.pending.matters(self.host) || earlier.as_ref() == Some(&items) {
-                return Ok(items);
-            }
-            let (_, has_waited) =
-                self.pass(physical.iter().map(|it| &**it).collect(), deadline).await?;
-            attempts = if has_waited { 0 } else { attempts + 1 };
-            if !self.pending.yields() || attempts == READS_MAX {
-                return Ok(items);
-            }
-            earlier = Some(items).filter(|_| !has_waited);
-        }
-    }
-
-    /// See [`Pending::pass`].
-    fn pass<'a>(
-        &'a self,
-        physical: Vec<&'a str>,
-        deadline: Deadline,
-    ) -> BoxFuture<'a, Result<(Vec<Bytes>, bool), Fault>> {
-        let store = (&*self.component.name, self.space());
-        Box::pin(async move { self.pending.pass(self.host, store, &physical, deadline).await })
+    ) -> Result<Option<Item>, Fault> {
+        self.count_uses(std::iter::once(&*physical), false);
+        let read = Read { keys: &[physical], single: Some(key), deadline };
+        layers.read(self, read).await?.pop().unwrap_or(Ok(None))
     }
 
     /// Reads several keys in one snapshot, in the order asked for. A value that cannot be decrypted, or whose shard is away, is an
@@ -438,25 +407,8 @@ impl StateStore<'_> {
     ) -> Result<Vec<Result<Option<Item>, Fault>>, Fault> {
         self.count_metadata(self.request_bytes.saturating_mul(keys.len()))?;
         let physical = keys.iter().map(|key| self.physical(key)).collect::<Result<Vec<_>, _>>()?;
-        let items = self.fetch_by_shard(&physical, deadline).await?;
-        Ok(keys.iter().zip(items).map(|(key, item)| self.decrypt(key, item?)).collect())
-    }
-
-    pub(super) fn decrypt(&self, key: &str, stored: Option<Item>) -> Result<Option<Item>, Fault> {
-        let StateComponent { name, encryption, .. } = &*self.component;
-        // Without keys, only the mark tells the ciphertext of an external store from an app's own bytes.
-        if self.mark.as_ref().is_some_and(|mark| mark.refuses_writes())
-            && stored.as_ref().is_some_and(|item| crate::encryption::split(&item.data).is_some())
-        {
-            let message = format!(
-                "could not get {key} from state store {name}: it is encrypted, and the component has no keys"
-            );
-            return Err(Fault::new(&codes::STATE_DECRYPT, message));
-        }
-        stored.map(|item| encryption.decrypt(item)).transpose().map_err(|error| {
-            let message = format!("could not get {key} from state store {name}: {error}");
-            Fault::new(&codes::STATE_DECRYPT, message)
-        })
+        self.count_uses(physical.iter().map(String::as_str), false);
+        STACK.read(self, Read { keys: &physical, single: None, deadline }).await
     }
 
     /// The change that sets a key to a value.
@@ -517,102 +469,19 @@ impl StateStore<'_> {
     pub(super) async fn apply_with(
         &self,
         kind: WriteKind,
-        mut changes: Vec<Change>,
+        changes: Vec<Change>,
         mut fences: Vec<Fence>,
-        mut also: Vec<Write>,
+        also: Vec<Write>,
         deadline: Deadline,
     ) -> Result<(), Fault> {
         self.count_uses(changes.iter().map(Change::key), true);
         fences.extend(self.fences.all());
-        while !changes.is_empty() || !also.is_empty() {
-            let unchanged = self.joined.clone().map(|(_, key, revision)| (key, revision));
-            let mut guard =
-                Guard { receipt: self.receipt.get().cloned(), absent: Vec::new(), unchanged };
-            if self.pending.matters(self.host) {
-                guard.absent =
-                    self.pass(changes.iter().map(Change::key).collect(), deadline).await?.0;
-            }
-            let again =
-                self.pending.waits().then(|| (changes.clone(), fences.clone(), also.clone()));
-            let result = if self.cached.is_some() {
-                Box::pin(self.write_cached(kind, changes, (fences, guard), also, deadline)).await
-            } else {
-                self.write(kind, changes, (fences, guard), also, deadline).await
-            };
-            let Err(fault) = result else { break };
-            let is_marked = fault.code() == codes::STATE_PENDING.code
-                && !self.receipt.get().is_some_and(Receipt::is_taken);
-            (changes, fences, also) = again.filter(|_| is_marked).ok_or(fault)?;
+        if changes.is_empty() && also.is_empty() {
+            return Ok(());
         }
-        Ok(())
-    }
-
-    pub(super) async fn write(
-        &self,
-        kind: WriteKind,
-        mut changes: Vec<Change>,
-        (fences, guard): (Vec<Fence>, Guard),
-        mut also: Vec<Write>,
-        deadline: Deadline,
-    ) -> Result<(), Fault> {
-        let store = self.store();
-        if kind.0 == TRANSACT.0 && !store.is_transactional() {
-            let name = &self.component.name;
-            let message = format!("state store {name} doesn't support transactions");
-            let fault = Fault::new(&codes::STATE_NO_TRANSACTIONS, message);
-            return Err(fault.about("state", name, false));
-        }
-        let operation = kind.0;
-        self.encrypt(kind, &mut changes)?;
-        let shard = self.shard_policy(changes.iter().map(Change::key));
-        let (once, attempts) = (self.component.outbound.is_idle(), &OpenAttempts::default());
-        let applying = |deadline| {
-            let (changes, also) = if once {
-                (std::mem::take(&mut changes), std::mem::take(&mut also))
-            } else {
-                (changes.clone(), also.clone())
-            };
-            let (is_plain, fences) = (fences.is_empty() && also.is_empty(), fences.clone());
-            let guard = &guard;
-            async move {
-                if let Some(mark) = &self.mark {
-                    mark.before_write(deadline).await?;
-                }
-                attempts.begin();
-                let result = match store {
-                    AnyStore::Embedded(store) if !guard.is_empty() => {
-                        let conditions = (fences, guard.clone());
-                        let joined = self.joined.as_ref().map(|(space, ..)| store.through(space));
-                        let store = joined.as_ref().unwrap_or(store);
-                        let applying = store.apply_guarded(changes, conditions, also, deadline);
-                        Box::pin(applying).await.map(|applied| applied.revision)
-                    }
-                    AnyStore::External(store) if is_plain && operation != TRANSACT.0 => {
-                        store.apply_bulk(changes, deadline).await.map(|()| 0)
-                    }
-                    _ => store.apply_with(changes, fences, also, deadline).await,
-                };
-                attempts.end(result.as_ref().err().is_none_or(ApplyError::may_have_effect));
-                result
-            }
-        };
-        let result = self.run(operation, shard, deadline, apply_class, applying).await;
-        let revision = self.written(kind, result).map_err(|fault| attempts.overall(fault))?;
-        self.revision.store(revision, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Turns the values of `changes` into their stored form.
-    pub(super) fn encrypt(
-        &self,
-        WriteKind(_, entry, what): WriteKind,
-        changes: &mut [Change],
-    ) -> Result<(), Fault> {
-        self.component.encryption.encrypt(changes).map_err(|error| {
-            let is_input = error == EncryptionError::Ambiguous;
-            let entry = if is_input { &codes::STATE_ENCRYPT } else { entry };
-            Fault::new(entry, format!("could not {what} {}: {error}", self.component.name))
-        })
+        let unchanged = self.joined.clone().map(|(_, key, revision)| (key, revision));
+        let guard = Guard { receipt: self.receipt.get().cloned(), absent: Vec::new(), unchanged };
+        STACK.write(self, Commit { kind, changes, fences, guard, also, deadline }).await
     }
 
     /// The result of a write, with the error that the app gets.

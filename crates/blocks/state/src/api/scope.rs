@@ -4,7 +4,7 @@ use super::{
     operation::{StateStore, TRANSACT, WriteOptions, find},
     search::Search,
 };
-use crate::{AnyStore, Change, Item, KEY_SEPARATOR, StoredKey};
+use crate::{AnyStore, Capabilities, Change, Item, KEY_SEPARATOR, StoredKey};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -40,6 +40,12 @@ impl<'a> Scope<'a> {
         store.scope =
             Some(store.component.store.scope_prefix(&host.namespace, &host.app_id) + start);
         Ok(Self(store))
+    }
+
+    /// What its store can do.
+    #[must_use]
+    pub fn capabilities(&self) -> Capabilities {
+        self.0.component.store.capabilities()
     }
 
     /// Whether its commits can have conditions on `space`.

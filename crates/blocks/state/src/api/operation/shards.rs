@@ -1,9 +1,11 @@
 //! Keeps the failure of one shard from the requests for others: each has its own circuit breaker, and its own part of a bulk read.
 
-use super::StateStore;
-use crate::{ANSWER_BYTES_MAX, AnyStore, GetError, Item, KEYS_PER_READ_MAX, api::codes};
+use super::{
+    StateStore,
+    layers::{Commit, Items, Layer, Read},
+};
+use crate::{ANSWER_BYTES_MAX, AnyStore, GetError, KEYS_PER_READ_MAX};
 use futures_util::future::join_all;
-use outrigger_kernel::Deadline;
 use outrigger_server::{errors::Fault, policies::ComponentPolicy};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,8 +15,6 @@ pub(in crate::api) struct ShardPolicy {
     pub(super) name: String,
     pub(super) policy: Arc<ComponentPolicy>,
 }
-
-type ItemsOrFaults = Vec<Result<Option<Item>, Fault>>;
 
 impl StateStore<'_> {
     fn shard_of(&self, key: &str) -> Option<String> {
@@ -39,47 +39,56 @@ impl StateStore<'_> {
             name: format!("{}/{shard}", self.component.name),
         })
     }
+}
 
-    /// Reads the physical `keys` of a bulk read.
-    pub(super) async fn fetch_by_shard(
-        &self,
-        keys: &[String],
-        deadline: Deadline,
-    ) -> Result<ItemsOrFaults, Fault> {
+/// The layer that splits a bulk read.
+pub(super) struct ByShard<L>(pub(super) L);
+
+impl<L: Layer> Layer for ByShard<L> {
+    async fn read(&self, store: &StateStore<'_>, read: Read<'_>) -> Result<Items, Fault> {
         let has_shards = || {
-            keys.len() <= KEYS_PER_READ_MAX
-                && keys.first().is_some_and(|key| self.shard_of(key).is_some())
+            read.single.is_none()
+                && read.keys.len() <= KEYS_PER_READ_MAX
+                && read.keys.first().is_some_and(|key| store.shard_of(key).is_some())
         };
         if !has_shards() {
-            match self.fetch(keys, None, deadline).await {
+            match self.0.read(store, read).await {
                 // The store has only now read its map.
                 Err(_) if has_shards() => {}
-                items => return Ok(items?.into_iter().map(Ok).collect()),
+                items => return items,
             }
         }
-        Box::pin(self.fetch_from_each_shard(keys, deadline)).await
+        Box::pin(self.read_each(store, read)).await
     }
 
-    async fn fetch_from_each_shard(
+    fn write(
         &self,
-        keys: &[String],
-        deadline: Deadline,
-    ) -> Result<ItemsOrFaults, Fault> {
+        store: &StateStore<'_>,
+        commit: Commit,
+    ) -> impl Future<Output = Result<(), Fault>> {
+        self.0.write(store, commit)
+    }
+}
+
+impl<L: Layer> ByShard<L> {
+    async fn read_each(&self, store: &StateStore<'_>, read: Read<'_>) -> Result<Items, Fault> {
+        let keys = read.keys;
         let mut groups = BTreeMap::<_, (Vec<usize>, Vec<String>)>::new();
         for (index, key) in keys.iter().enumerate() {
-            let (indexes, keys) = groups.entry(self.shard_of(key)).or_default();
+            let (indexes, keys) = groups.entry(store.shard_of(key)).or_default();
             indexes.push(index);
             keys.push(key.clone());
         }
-        let reads =
-            Vec::from_iter(groups.values().map(|(_, keys)| self.fetch(keys, None, deadline)));
+        let reads = Vec::from_iter(
+            groups.values().map(|(_, keys)| self.0.read(store, Read { keys, ..read })),
+        );
         let results = join_all(reads).await;
         let has_answer = results.iter().any(Result::is_ok);
         let mut all = vec![Ok(None); keys.len()];
         for ((indexes, _), result) in groups.into_values().zip(results) {
             match result {
                 Ok(items) => {
-                    indexes.into_iter().zip(items).for_each(|(index, item)| all[index] = Ok(item))
+                    indexes.into_iter().zip(items).for_each(|(index, item)| all[index] = item)
                 }
                 Err(fault) if !has_answer || fault.http().is_client_error() => return Err(fault),
                 Err(fault) => indexes.into_iter().for_each(|index| all[index] = Err(fault.clone())),
@@ -87,11 +96,7 @@ impl StateStore<'_> {
         }
         let bytes: usize = all.iter().flatten().flatten().map(|item| item.data.len()).sum();
         if keys.len() > 1 && bytes > ANSWER_BYTES_MAX {
-            return self.read(
-                Ok(Err(GetError::AnswerTooLarge)),
-                &codes::STATE_BULK_GET,
-                "get keys from",
-            );
+            return read.result(store, Ok(Err(GetError::AnswerTooLarge)));
         }
         Ok(all)
     }

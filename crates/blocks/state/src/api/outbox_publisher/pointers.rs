@@ -8,7 +8,7 @@
 //! A published record is removed from its pointers, and a pointer without records is deleted.
 
 use super::{Shared, TIMEOUT, record::hash_tag};
-use crate::{Change, Delete, GetError, Item, Listed, Listing, Set, Ttl};
+use crate::{Capability, Change, Delete, GetError, Item, Listed, Listing, Set, Ttl};
 use futures_util::future::join_all;
 use outrigger_events::NewMessage;
 use outrigger_kernel::Deadline;
@@ -64,7 +64,7 @@ impl Shared {
     ) -> Vec<String> {
         let Self { store, prefix, scope, .. } = self;
         // Each site commits by itself, so there is no order among all transactions.
-        if !store.capabilities().contains(&"ETAG") || store.for_session("").is_some() {
+        if !store.provides().has(Capability::Etags) || !store.provides().has(Capability::OneSite) {
             return Vec::new();
         }
         let mut keys = Vec::from_iter(
@@ -145,7 +145,7 @@ impl Shared {
         if records.is_empty() {
             return Change::Delete(Delete { etag, ..Delete::new(key) });
         }
-        let expires = !self.is_index(&key) && self.store.capabilities().contains(&"TTL");
+        let expires = !self.is_index(&key) && self.store.provides().has(Capability::Lifetimes);
         let ttl = if expires { Ttl::After(TAIL_KEPT) } else { Ttl::Never };
         let content_type = Some("application/json".to_owned());
         Change::Set(Set { etag, ttl, content_type, ..Set::new(key, value).first_write() })

@@ -1,10 +1,10 @@
 //! The encryption keys of a state store, from its component, and the refusal of an encrypted store that has none.
 
-use super::{Builder, backend::Backend};
+use crate::{Encryption, EncryptionKey, EncryptionMark, api::StateComponent};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::Deadline;
 use outrigger_resources::{Component, Issue, Settings, Severity, ValueSource, codes};
-use outrigger_state::{Encryption, EncryptionKey, EncryptionMark, api::StateComponent};
+use outrigger_server::factory::{Assembly, Backend};
 use std::{sync::Arc, time::Duration};
 
 /// The settings with the keys: the primary one, and the secondary one.
@@ -15,67 +15,67 @@ pub(super) const ALLOW_UNENCRYPTED: &str = "allowUnencrypted";
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether the setting `name` holds a key.
-pub(crate) fn is_key_setting(name: &str) -> bool {
+#[must_use]
+pub fn is_key_setting(name: &str) -> bool {
     KEY_SETTINGS.iter().any(|setting| setting.eq_ignore_ascii_case(name))
 }
 
-impl Builder<'_> {
-    /// How the values of the state store `component` are encrypted.
-    pub(super) fn encryption(
-        &mut self,
-        component: &Component,
-        settings: &Settings<'_>,
-        backend: Backend,
-    ) -> Result<Encryption, Failure> {
-        let [primary, secondary] = keys(component, settings)?;
-        self.issues.extend(unfinished_switch(component, settings));
-        Ok(Encryption { primary, secondary, is_external: backend == Backend::External })
-    }
+/// How the values of the state store `component` are encrypted.
+pub(super) fn read(
+    assembly: &mut Assembly<'_>,
+    component: &Component,
+    settings: &Settings<'_>,
+    backend: Backend,
+) -> Result<Encryption, Failure> {
+    let [primary, secondary] = keys(component, settings)?;
+    assembly.issues.extend(unfinished_switch(component, settings));
+    Ok(Encryption { primary, secondary, is_external: backend == Backend::External })
+}
 
-    /// Gives the state store `component`, which has been built, its mark. Fails if the store is encrypted and has no keys.
-    ///
-    /// This writes nothing, since the reload may still be refused, or the build be that of a dry run.
-    pub(super) async fn guard_encryption(
-        &mut self,
-        component: &Component,
-        allows_unencrypted: bool,
-    ) -> Result<(), Failure> {
-        let name = &component.head.name;
-        // A shard has no keys of its own: its sharded store has them, and the mark.
-        if self.shards.contains(name) {
+/// Gives the state store `component`, which has been built, its mark. Fails if the store is encrypted and has no keys.
+///
+/// This writes nothing, since the reload may still be refused, or the build be that of a dry run.
+pub(super) async fn guard(
+    assembly: &mut Assembly<'_>,
+    component: &Component,
+    allows_unencrypted: bool,
+) -> Result<(), Failure> {
+    let name = &component.head.name;
+    // A shard has no keys of its own: its sharded store has them, and the mark.
+    if assembly.parts.contains(name) {
+        return Ok(());
+    }
+    let Some(state) = assembly.built.of::<StateComponent>().get(name) else { return Ok(()) };
+    let mark = EncryptionMark::new(
+        assembly.world(),
+        state.store.clone(),
+        state.encryption.clone(),
+        state.prefix.start(assembly.app_id, assembly.namespace, name),
+        name,
+    );
+    if state.encryption.primary.is_none() && state.encryption.secondary.is_none() {
+        if allows_unencrypted {
             return Ok(());
         }
-        let Some(state) = self.built.of::<StateComponent>().get(name) else { return Ok(()) };
-        let mark = EncryptionMark::new(
-            Arc::clone(&self.node.world),
-            state.store.clone(),
-            state.encryption.clone(),
-            state.prefix.start(&self.app.id, &self.app.namespace, name),
-            name,
-        );
-        if state.encryption.primary.is_none() && state.encryption.secondary.is_none() {
-            if allows_unencrypted {
-                return Ok(());
-            }
-            let before = self.previous.and_then(|all| all.of::<StateComponent>().get(name));
-            if before.is_some_and(|before| before.encryption.primary.is_some()) {
-                return Err(keys_missing(component));
-            }
-            // A store that is down does not stop the start. Each write asks it again, until it responds.
-            let looked = mark.before_write(Deadline::after(&*self.node.world, MARK_TIMEOUT)).await;
-            // A reload gives up the last key only when the store has said that it needs none.
-            let had_key = before.is_some_and(|before| before.encryption.secondary.is_some());
-            if mark.refuses_writes() || had_key && looked.is_err() {
-                return Err(keys_missing(component));
-            }
+        let before = assembly.previous.and_then(|all| all.of::<StateComponent>().get(name));
+        if before.is_some_and(|before| before.encryption.primary.is_some()) {
+            return Err(keys_missing(component));
         }
-        self.built.insert(name.clone(), Arc::new(mark));
-        Ok(())
+        // A store that is down does not stop the start. Each write asks it again, until it responds.
+        let looked =
+            mark.before_write(Deadline::after(&**assembly.runtime.world(), MARK_TIMEOUT)).await;
+        // A reload gives up the last key only when the store has said that it needs none.
+        let had_key = before.is_some_and(|before| before.encryption.secondary.is_some());
+        if mark.refuses_writes() || had_key && looked.is_err() {
+            return Err(keys_missing(component));
+        }
     }
+    assembly.built.insert(name.clone(), Arc::new(mark));
+    Ok(())
 }
 
 /// The primary and the secondary key of a state store.
-pub(crate) fn keys(
+pub(super) fn keys(
     component: &Component,
     settings: &Settings<'_>,
 ) -> Result<[Option<EncryptionKey>; 2], Issue> {
@@ -103,10 +103,13 @@ pub(crate) fn keys(
 }
 
 /// The warning for a store with only a secondary key. That is a step of switching encryption on or off, or else a slip.
-pub(crate) fn unfinished_switch(component: &Component, settings: &Settings<'_>) -> Option<Issue> {
+pub(super) fn unfinished_switch(component: &Component, settings: &Settings<'_>) -> Option<Issue> {
     let [primary, secondary] = KEY_SETTINGS;
+    // A check of the files may not know the value of a reference.
+    let is_reference =
+        component.entry(secondary).is_some() && component.literal(secondary).is_none();
     let has_only_secondary =
-        component.entry(primary).is_none() && settings.text(secondary).is_some();
+        component.entry(primary).is_none() && (is_reference || settings.text(secondary).is_some());
     if !has_only_secondary || settings.switch(ALLOW_UNENCRYPTED) == Ok(Some(true)) {
         return None;
     }

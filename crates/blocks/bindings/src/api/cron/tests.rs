@@ -1,8 +1,8 @@
 //! Cron bindings on a simulated clock, with an app that is slow, away, or behind a limit or an open breaker.
 
 use super::Cron;
+use crate::{Event, Handler, Input, IsWanted};
 use bytes::Bytes;
-use outrigger_bindings::{Event, Handler, Input, IsWanted};
 use outrigger_jobs::Jobs;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, World};
 use outrigger_keyspace::{Space, memory::Memory};

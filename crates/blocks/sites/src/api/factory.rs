@@ -1,20 +1,27 @@
 //! Builds the store of a component of the type `state.replicated`.
 
-use super::{Builder, backend::Backend, sharded::items};
+use crate::{Network, ReplicatedComponent, Session, Site, SiteSettings};
 use outrigger_command::failure::Failure;
-use outrigger_engine_raft::tls::{Credentials, SERVER_NAME};
-use outrigger_resources::{Component, Issue, Settings, spellings};
-use outrigger_sites::{Network, ReplicatedComponent, Session, Site, SiteSettings};
-use outrigger_state::{Encryption, ExternalStore};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use outrigger_resources::{Issue, Settings, spellings};
+use outrigger_server::factory::{Assembly, Backend, Spec, items};
+use outrigger_state::{AnyStore, Encryption, api::factory::StoreType};
+use rustls::{ClientConfig, ServerConfig};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 const PEERS_MAX: usize = 7;
 const SECRET_BYTES_MIN: usize = 16;
 const KEEP_LOG: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-pub(super) fn is_replicated(component: &Component) -> bool {
-    component.type_name.eq_ignore_ascii_case("state.replicated")
+/// The runtime's mutual TLS between those who know a secret.
+#[derive(Clone, Copy, Debug)]
+pub struct SecretTls {
+    /// The name in its certificates.
+    pub server_name: &'static str,
+    /// Makes the settings of both ends from the current secret and the previous one.
+    pub configs: fn(String, Option<String>) -> io::Result<Configs>,
 }
+
+type Configs = (ClientConfig, ServerConfig);
 
 fn is_name(text: &str) -> bool {
     (1..=63).contains(&text.len())
@@ -22,17 +29,22 @@ fn is_name(text: &str) -> bool {
         && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
 }
 
-impl Builder<'_> {
-    pub(super) fn replicated(
-        &mut self,
-        name: &str,
-        settings: &Settings<'_>,
-        (prefix, encryption): (String, Encryption),
-    ) -> Result<Arc<dyn ExternalStore>, Failure> {
+pub(crate) struct ReplicatedType;
+
+impl StoreType for ReplicatedType {
+    const TYPES: &'static [&'static str] = &["state.replicated"];
+
+    fn open(
+        assembly: &mut Assembly<'_>,
+        spec: &Spec<'_>,
+        prefix: String,
+        encryption: &Encryption,
+    ) -> Result<AnyStore, Failure> {
+        let Spec { name, ref settings, .. } = *spec;
         let site = Some(settings.required("site")?.trim()).filter(|it| is_name(it));
         let site = site
             .ok_or_else(|| settings.malformed("site", "a name of letters, digits and hyphens"))?;
-        let (peers, network) = peers(settings, site)?;
+        let (peers, network) = peers(settings, site, assembly.service()?)?;
         let keeps_siblings =
             match settings.text("conflicts").map(|it| it.trim().to_ascii_lowercase()).as_deref() {
                 None | Some("last-write-wins") => false,
@@ -71,22 +83,26 @@ impl Builder<'_> {
             keep_log: keep_log.ok_or_else(|| {
                 settings.malformed("keepLog", "a duration such as 7d, from a second to a year")
             })?,
-            encryption,
+            encryption: encryption.clone(),
         };
-        let site = Site::new(self.node.engines.space(Backend::Engine)?, own);
+        let site = Site::new(assembly.runtime.space(Backend::Engine)?, own);
         let component = ReplicatedComponent::new(
             Arc::clone(&site),
             network,
             (prefix, topic.transpose()?),
             settings.whole(),
         );
-        self.built.insert(name.to_owned(), Arc::new(component));
-        Ok(Arc::new(Session::new(site, "")))
+        assembly.built.insert(name.to_owned(), Arc::new(component));
+        Ok(AnyStore::External(Arc::new(Session::new(site, ""))))
     }
 }
 
 /// The names of the other sites, and how to reach them.
-fn peers(settings: &Settings<'_>, site: &str) -> Result<(Vec<String>, Network), Issue> {
+fn peers(
+    settings: &Settings<'_>,
+    site: &str,
+    tls: &SecretTls,
+) -> Result<(Vec<String>, Network), Issue> {
     let mut peers = listed_peers(settings.text("peers").unwrap_or_default()).ok_or_else(|| {
         settings.malformed("peers", "commas between the sites, and one address for each")
     })?;
@@ -104,7 +120,7 @@ fn peers(settings: &Settings<'_>, site: &str) -> Result<(Vec<String>, Network), 
     }
     let addresses =
         peers.iter().filter_map(|(name, at)| Some(((*name).to_owned(), (*at)?.to_owned())));
-    let network = network(settings, addresses.collect())?;
+    let network = network(settings, addresses.collect(), tls)?;
     if let Some((name, _)) = peers.iter().find(|(_, at)| at.is_none() && network.listen.is_none()) {
         return Err(settings.unusable(
             "peers",
@@ -129,7 +145,11 @@ fn listed_peers(text: &str) -> Option<BTreeMap<&str, Option<&str>>> {
     Some(peers)
 }
 
-fn network(settings: &Settings<'_>, addresses: Vec<(String, String)>) -> Result<Network, Issue> {
+fn network(
+    settings: &Settings<'_>,
+    addresses: Vec<(String, String)>,
+    tls: &SecretTls,
+) -> Result<Network, Issue> {
     // With this before it, the secret of a store is never that of a cluster.
     let secret = |name, text: &str| match text.trim() {
         text if text.len() >= SECRET_BYTES_MIN => Ok(format!("sites\n{text}")),
@@ -138,11 +158,11 @@ fn network(settings: &Settings<'_>, addresses: Vec<(String, String)>) -> Result<
     };
     let previous =
         settings.text("previousSecret").map(|text| secret("previousSecret", text)).transpose()?;
-    let credentials =
-        Credentials::Secret { current: secret("secret", settings.required("secret")?)?, previous };
-    let (client, server) =
-        credentials.for_nodes().map_err(|error| settings.unusable("secret", &error.to_string()))?;
-    let name = SERVER_NAME
+    let current = secret("secret", settings.required("secret")?)?;
+    let (client, server) = (tls.configs)(current, previous)
+        .map_err(|error| settings.unusable("secret", &error.to_string()))?;
+    let name = tls
+        .server_name
         .try_into()
         .map_err(|_| settings.unusable("secret", "the name in its certificates is invalid"))?;
     let listen = settings

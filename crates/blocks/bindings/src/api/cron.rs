@@ -4,9 +4,9 @@
 //! after a day even if the runtime restarts in between. A run of the job only passes a tick on, so that a slow call does not
 //! delay the next one. At most one call waits for the app, and it stands for all ticks that come until it starts.
 
+use crate::{Event, Handler, Input, Metadata};
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use jiff::Timestamp;
-use outrigger_bindings::{Event, Handler, Input, Metadata};
 use outrigger_jobs::{
     CallFailure, Confirm, FailurePolicy, Job, Jobs, MISSED_AFTER_MS, Missed, NewJob,
 };

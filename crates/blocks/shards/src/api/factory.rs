@@ -1,24 +1,18 @@
 //! Builds the store of a component of the type `state.sharded`, and hides its shards from the app.
 
-use super::{Builder, backend::Backend};
+use crate::{ShardSettings, Sharded, ShardedComponent, Strategy};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_resources::{Component, Issue, Settings, ValueSource};
-use outrigger_shards::{ShardSettings, Sharded, ShardedComponent, Strategy};
-use outrigger_state::{AnyStore, ExternalStore, KeyPrefix, Store, api::StateComponent};
+use outrigger_resources::{Component, Issue, Settings};
+use outrigger_server::factory::{Assembly, Backend, Spec, items};
+use outrigger_state::{
+    AnyStore, Encryption, KeyPrefix, Store,
+    api::{StateComponent, factory::StoreType},
+};
 use std::sync::Arc;
 
 const SHARDS_MAX: usize = 64;
 /// What stands before the name under which the embedded store has the keys of a component.
 const EMBEDDED: &str = "embedded:";
-
-pub(crate) fn is_sharded(component: &Component) -> bool {
-    component.type_name.eq_ignore_ascii_case("state.sharded")
-}
-
-/// The items of a setting with commas between them.
-pub(super) fn items(text: &str) -> impl Iterator<Item = &str> {
-    text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty())
-}
 
 fn name_and_weight(item: &str) -> (&str, u32) {
     let weighted = item
@@ -72,7 +66,7 @@ fn pins(text: &str, shards: &[&str]) -> Option<Vec<(String, String)>> {
 ///
 /// Any text can name an embedded shard, so a slip becomes a part of the name. Keys may be stored under such a name, which is
 /// why the slip is never read as what was meant, and why the name stays valid with a weight after it.
-pub(crate) fn read_pins(settings: &Settings<'_>) -> Result<Vec<(String, String)>, Issue> {
+fn read_pins(settings: &Settings<'_>) -> Result<Vec<(String, String)>, Issue> {
     let shards = settings.required("shards")?;
     if let Some(item) = items(shards).find(|item| has_malformed_weight(item)) {
         let why = format!(
@@ -89,38 +83,41 @@ pub(crate) fn read_pins(settings: &Settings<'_>) -> Result<Vec<(String, String)>
     })
 }
 
-/// The shards that a component names in its file.
-pub(crate) fn shards_of(component: &Component) -> Vec<String> {
-    match component.entry("shards").filter(|_| is_sharded(component)).map(|entry| &entry.value) {
-        Some(ValueSource::Literal(text)) => {
-            items(text).map(|item| name_and_weight(item).0.to_owned()).collect()
-        }
-        _ => Vec::new(),
-    }
-}
+pub(crate) struct ShardedType;
 
-impl Builder<'_> {
-    /// Its shards have been built.
-    pub(super) fn sharded(
-        &mut self,
-        name: &str,
-        settings: &Settings<'_>,
+impl StoreType for ShardedType {
+    const TYPES: &'static [&'static str] = &["state.sharded"];
+    const IS_COMPOSITE: bool = true;
+
+    fn parts(component: &Component) -> Vec<String> {
+        let shards = items(component.literal("shards").unwrap_or_default());
+        shards.map(|item| name_and_weight(item).0.to_owned()).collect()
+    }
+
+    fn check(settings: &Settings<'_>) -> Option<Issue> {
+        settings.text("shards").and(read_pins(settings).err())
+    }
+
+    fn open(
+        assembly: &mut Assembly<'_>,
+        spec: &Spec<'_>,
         prefix: String,
-    ) -> Result<Arc<dyn ExternalStore>, Failure> {
+        _: &Encryption,
+    ) -> Result<AnyStore, Failure> {
+        let Spec { name, ref settings, .. } = *spec;
         let pins = read_pins(settings)?;
         let mut stores = Vec::<(String, u32, AnyStore)>::new();
         for item in items(settings.required("shards")?) {
-            self.note_joined_shards(item);
+            note_joined_shards(assembly, item);
             let (shard, weight) = name_and_weight(item);
-            let store = self
-                .shard(shard)
-                .map_err(|why| settings.unusable("shards", &format!("{shard} {why}")))?;
+            let store = open_shard(assembly, settings, shard)?;
             if weight > 1_000
                 || shard.contains([' ', '='])
                 || stores.len() == SHARDS_MAX
                 || stores.iter().any(|(known, ..)| known == shard)
             {
-                return Err(settings.malformed("shards", "up to 64 different names, each perhaps with a weight of up to 1000, as in a, b:2").into());
+                let wanted = "up to 64 different names, each perhaps with a weight of up to 1000, as in a, b:2";
+                return Err(settings.malformed("shards", wanted).into());
             }
             stores.push((shard.to_owned(), weight, store));
         }
@@ -129,7 +126,7 @@ impl Builder<'_> {
                 .malformed("shards", "a list in which one shard has a weight above 0")
                 .into());
         }
-        self.check_equally_durable(&stores).map_err(|why| settings.unusable("shards", &why))?;
+        check_equally_durable(assembly, settings, &stores)?;
         let strategy =
             match settings.text("strategy").map(|it| it.trim().to_ascii_lowercase()).as_deref() {
                 None | Some("hash") => Strategy::Hash,
@@ -137,104 +134,110 @@ impl Builder<'_> {
                 Some(_) => return Err(settings.malformed("strategy", "hash or range").into()),
             };
         for (shard, ..) in &stores {
-            self.built.remove(shard);
-            self.built
+            assembly.built.remove(shard);
+            assembly
+                .built
                 .registered
                 .iter_mut()
                 .filter(|it| it.name == *shard)
                 .for_each(|it| it.capabilities = vec!["SHARD".to_owned()]);
         }
         let former = format!("{EMBEDDED}{name}");
-        let former = match self.shard(&former) {
+        let former = match open_shard(assembly, settings, &former) {
             Ok(AnyStore::Embedded(store)) if stores[0].0 != former => Some((former, store)),
             _ => None,
         };
         let store = Sharded::new(
             ShardSettings { prefix, stores, strategy, pins, former },
-            Arc::clone(&self.node.world) as _,
+            assembly.world(),
         );
-        self.built.insert(name.to_owned(), Arc::new(ShardedComponent::new(Arc::clone(&store))));
-        Ok(store)
+        assembly.built.insert(name.to_owned(), Arc::new(ShardedComponent::new(Arc::clone(&store))));
+        Ok(AnyStore::External(store))
     }
+}
 
-    fn note_joined_shards(&mut self, item: &str) {
-        if item.matches(EMBEDDED).count() > 1 {
-            self.notices.push(format!("{item} is one shard: only commas separate shards"));
-        }
+fn note_joined_shards(assembly: &mut Assembly<'_>, item: &str) {
+    if item.matches(EMBEDDED).count() > 1 {
+        assembly.notices.push(format!("{item} is one shard: only commas separate shards"));
     }
+}
 
-    /// A move must not take lasting keys to a shard that is only in memory.
-    fn check_equally_durable(&self, stores: &[(String, u32, AnyStore)]) -> Result<(), String> {
-        let is_in_memory = |store: &AnyStore| {
-            let AnyStore::Embedded(store) = store else { return false };
-            let durable = self.node.engines.durable().ok().flatten();
-            durable.is_none_or(|it| !Arc::ptr_eq(it.engine(), store.space().engine()))
-        };
-        let find = |wanted| stores.iter().find(|(.., store)| is_in_memory(store) == wanted);
-        find(true).zip(find(false)).map_or(Ok(()), |((lost, ..), (kept, ..))| {
-            Err(format!(
-                "{lost} is only in memory, and would lose the keys that it gets from {kept}"
-            ))
-        })
-    }
+/// A move must not take lasting keys to a shard that is only in memory.
+fn check_equally_durable(
+    assembly: &Assembly<'_>,
+    settings: &Settings<'_>,
+    stores: &[(String, u32, AnyStore)],
+) -> Result<(), Issue> {
+    let is_in_memory = |store: &AnyStore| matches!(store, AnyStore::Embedded(store) if !assembly.runtime.is_durable(store.space()));
+    let find = |wanted| stores.iter().find(|(.., store)| is_in_memory(store) == wanted);
+    find(true).zip(find(false)).map_or(Ok(()), |((lost, ..), (kept, ..))| {
+        let why =
+            format!("{lost} is only in memory, and would lose the keys that it gets from {kept}");
+        Err(settings.unusable("shards", &why))
+    })
+}
 
-    /// Refuses a store that has the keys of another's shard, since a move would take them away.
-    pub(super) fn check_shards_apart(&self) -> Result<(), Failure> {
-        let sharded = self.built.of::<ShardedComponent>();
-        for (name, own) in sharded.iter().map(|(name, it)| (name, it.settings())) {
-            for (other, found) in self.built.of::<StateComponent>() {
-                let prefix = found.prefix.start(&self.app.id, &self.app.namespace, other);
-                let shards = sharded.get(other).into_iter().flat_map(|it| &it.settings().stores);
-                let places: Vec<_> =
-                    shards.map(|(.., store)| store).chain([&found.store]).collect();
-                let shared = own
-                    .stores
-                    .iter()
-                    .find(|(.., it)| places.iter().any(|place| place.is_same_place(it)));
-                if let Some((shard, ..)) = shared.filter(|_| other != name && prefix == own.prefix)
-                {
-                    let what = format!(
-                        "{other} has its keys in the shard {shard} of {name}, where a move would delete them"
-                    );
-                    let help =
-                        "give one of them another keyPrefix, database, table or embedded name";
-                    return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
-                }
+/// Refuses a store that has the keys of another's shard, since a move would take them away.
+pub(crate) fn check_shards_apart(assembly: &Assembly<'_>) -> Result<(), Failure> {
+    let sharded = assembly.built.of::<ShardedComponent>();
+    for (name, own) in sharded.iter().map(|(name, it)| (name, it.settings())) {
+        for (other, found) in assembly.built.of::<StateComponent>() {
+            let prefix = found.prefix.start(assembly.app_id, assembly.namespace, other);
+            let shards = sharded.get(other).into_iter().flat_map(|it| &it.settings().stores);
+            let places: Vec<_> = shards.map(|(.., store)| store).chain([&found.store]).collect();
+            let shared = own
+                .stores
+                .iter()
+                .find(|(.., it)| places.iter().any(|place| place.is_same_place(it)));
+            if let Some((shard, ..)) = shared
+                && other != name
+                && prefix == own.prefix
+            {
+                let what = format!(
+                    "{other} has its keys in the shard {shard} of {name}, where a move would delete them"
+                );
+                let help = "give one of them another keyPrefix, database, table or embedded name";
+                return Err(Failure::new("OUTR-0015", Exit::Usage, what).help(help));
             }
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    /// The error is the end of a sentence about the shard.
-    fn shard(&self, name: &str) -> Result<AnyStore, String> {
-        if let Some(region) = name.strip_prefix(EMBEDDED) {
-            let space = self
-                .node
-                .engines
-                .space(Backend::Engine)
-                .map_err(|failure| format!("cannot be opened: {}", failure.what()))?;
-            return Ok(Store::new(space, region).into());
-        }
-        let Some(found) = self.built.of::<StateComponent>().get(name) else {
-            return Err(format!(
-                "is no state store of the app, or is a shard of another{}",
-                self.built.why_left_out(name)
-            ));
-        };
-        let StateComponent { store, encryption, prefix, ttl_default_seconds, outbox, .. } =
-            &**found;
-        let has_keys = encryption.primary.is_some() || encryption.secondary.is_some();
-        if has_keys
-            || *prefix != KeyPrefix::default()
-            || ttl_default_seconds.is_some()
-            || outbox.is_some()
-        {
-            return Err("has a keyPrefix, a lifetime, encryption keys or an outbox: move these settings to the sharded store".to_owned());
-        }
-        store.guarded().map(|_| store.clone()).ok_or_else(|| {
-            "is not of PostgreSQL, one Redis server or the embedded store".to_owned()
-        })
+fn open_shard(
+    assembly: &Assembly<'_>,
+    settings: &Settings<'_>,
+    name: &str,
+) -> Result<AnyStore, Issue> {
+    let unusable = |why: &str| settings.unusable("shards", &format!("{name} {why}"));
+    if let Some(region) = name.strip_prefix(EMBEDDED) {
+        let space = assembly
+            .runtime
+            .space(Backend::Engine)
+            .map_err(|failure| unusable(&format!("cannot be opened: {}", failure.what())))?;
+        return Ok(Store::new(space, region).into());
     }
+    let Some(found) = assembly.built.of::<StateComponent>().get(name) else {
+        let left_out = assembly.built.why_left_out(name);
+        return Err(unusable(&format!(
+            "is no state store of the app, or is a shard of another{left_out}"
+        )));
+    };
+    let StateComponent { store, encryption, prefix, ttl_default_seconds, outbox, .. } = &**found;
+    let has_keys = encryption.primary.is_some() || encryption.secondary.is_some();
+    if has_keys
+        || *prefix != KeyPrefix::default()
+        || ttl_default_seconds.is_some()
+        || outbox.is_some()
+    {
+        return Err(unusable(
+            "has a keyPrefix, a lifetime, encryption keys or an outbox: move these settings to the sharded store",
+        ));
+    }
+    store
+        .guarded()
+        .map(|_| store.clone())
+        .ok_or_else(|| unusable("is not of PostgreSQL, one Redis server or the embedded store"))
 }
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
 //! The settings of an embedded broker that say what its topics keep, and where.
 
-use super::{Builder, backend::Backend};
+use super::{Brokers, has_placeholder};
+use crate::{AnyBroker, Broker, ClaimCheck, KeepHandled};
 use outrigger_command::failure::Failure;
-use outrigger_connectors::claim_check;
-use outrigger_events::{AnyBroker, Broker, ClaimCheck, KeepHandled};
-use outrigger_resources::{Component, Issue, Settings, ValueSource, spellings};
-use outrigger_server::storage_name;
-use std::{path::Path, sync::Arc, time::Duration};
+use outrigger_resources::{Issue, Settings, spellings};
+use outrigger_server::factory::{Assembly, Spec};
+use std::{sync::Arc, time::Duration};
 
 /// What an app asks of an embedded broker. The broker outlives a reload, so it must not get these from one that is refused.
-pub(crate) struct BrokerChange {
+struct BrokerChange {
     broker: Arc<Broker>,
     /// The app's storage name.
     app: String,
@@ -22,7 +21,7 @@ pub(crate) struct BrokerChange {
 }
 
 impl BrokerChange {
-    pub(crate) fn apply(self) {
+    fn apply(self) {
         self.broker.keep_handled_for(&self.app, self.handled);
         self.broker.keep_dead_letters_for(&self.app, &self.group, self.dead_letters);
         self.broker.set_component_group(&self.app, &self.group);
@@ -31,64 +30,63 @@ impl BrokerChange {
     }
 }
 
-impl Builder<'_> {
-    /// Opens an embedded broker, and gives it the settings of `component`: at once, or if it is in use, when the reload is applied.
-    pub(super) fn embedded_broker(
-        &mut self,
-        backend: Backend,
-        component: &Component,
-        settings: &Settings<'_>,
-        group: &str,
-    ) -> Result<Arc<Broker>, Failure> {
-        let was_open = self.node.engines.has_broker(backend, &component.head.name);
-        let broker = self.node.engines.broker(backend, &component.head.name)?;
-        let base = component.origin.file.parent().unwrap_or(Path::new(""));
-        let context = self.connector_context(component);
-        let change = BrokerChange {
-            broker: Arc::clone(&broker),
-            app: storage_name(&self.app.namespace, &self.app.id),
-            group: group.to_owned(),
-            is_temporary: component.entry("consumerID").is_some_and(|entry| matches!(&entry.value, ValueSource::Literal(text) if text.contains("{uuid}"))),
-            handled: handled_retention(settings)?,
-            dead_letters: dead_letter_retention(settings)?,
-            claim_check: claim_check::open(settings, base, &context)?,
-        };
-        if self.previous.is_some() && was_open {
-            self.broker_changes.push(change);
-        } else {
-            // A broker that has just been opened soon deletes what nobody has asked it to keep.
-            change.apply();
-        }
-        Ok(broker)
+/// Opens an embedded broker, and gives it its settings: at once, or if it is in use, when the reload is applied.
+pub(super) fn embedded_broker(
+    assembly: &mut Assembly<'_>,
+    spec: &Spec<'_>,
+    group: &str,
+) -> Result<Arc<Broker>, Failure> {
+    let settings = &spec.settings;
+    let brokers = assembly.service::<Arc<dyn Brokers>>()?;
+    let was_open = brokers.is_open(spec.backend, spec.name);
+    let broker = brokers.open(spec.backend, spec.name)?;
+    let change = BrokerChange {
+        broker: Arc::clone(&broker),
+        app: assembly.storage_name(),
+        group: group.to_owned(),
+        is_temporary: spec
+            .component
+            .entry("consumerID")
+            .is_some_and(|entry| has_placeholder(entry, "{uuid}")),
+        handled: handled_retention(settings)?,
+        dead_letters: dead_letter_retention(settings)?,
+        claim_check: spec.connect_if_named()?,
+    };
+    if assembly.previous.is_some() && was_open {
+        assembly.on_use.push(Box::new(|| change.apply()));
+    } else {
+        // A broker that has just been opened soon deletes what nobody has asked it to keep.
+        change.apply();
     }
+    Ok(broker)
+}
 
-    /// Gives `keepDeadLetters` to the copies that the store keeps of the dead letters of another system's `broker`.
-    pub(super) fn keep_copies(
-        &mut self,
-        broker: &AnyBroker,
-        settings: &Settings<'_>,
-    ) -> Result<(), Failure> {
-        let Some(copies) = broker.dead_letter_store() else { return Ok(()) };
-        let change = BrokerChange {
-            broker: Arc::clone(copies),
-            app: storage_name(&self.app.namespace, &self.app.id),
-            group: String::new(),
-            is_temporary: false,
-            handled: KeepHandled::default(),
-            dead_letters: dead_letter_retention(settings)?,
-            claim_check: None,
-        };
-        if self.previous.is_some() {
-            self.broker_changes.push(change);
-        } else {
-            change.apply();
-        }
-        Ok(())
+/// Gives `keepDeadLetters` to the copies that the store keeps of the dead letters of another system's `broker`.
+pub(super) fn keep_copies(
+    assembly: &mut Assembly<'_>,
+    broker: &AnyBroker,
+    settings: &Settings<'_>,
+) -> Result<(), Failure> {
+    let Some(copies) = broker.dead_letter_store() else { return Ok(()) };
+    let change = BrokerChange {
+        broker: Arc::clone(copies),
+        app: assembly.storage_name(),
+        group: String::new(),
+        is_temporary: false,
+        handled: KeepHandled::default(),
+        dead_letters: dead_letter_retention(settings)?,
+        claim_check: None,
+    };
+    if assembly.previous.is_some() {
+        assembly.on_use.push(Box::new(|| change.apply()));
+    } else {
+        change.apply();
     }
+    Ok(())
 }
 
 /// The mistakes in the settings of retention.
-pub(crate) fn issues(settings: &Settings<'_>, is_external: bool) -> Vec<Issue> {
+pub(super) fn issues(settings: &Settings<'_>, is_external: bool) -> Vec<Issue> {
     let of_handled = if is_external { None } else { handled_retention(settings).err() };
     of_handled.into_iter().chain(dead_letter_retention(settings).err()).collect()
 }

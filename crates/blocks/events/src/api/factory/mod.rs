@@ -1,0 +1,123 @@
+//! Builds brokers from their documents.
+
+mod retention;
+
+use super::{PUBSUB_CAPABILITIES, PubsubComponent};
+use crate::{AnyBroker, Broker, External, ExternalBroker};
+use outrigger_command::failure::Failure;
+use outrigger_resources::{
+    Component, ComponentBlock, Direction, Issue, NamedValue, Settings, ValueSource, spellings,
+};
+use outrigger_server::factory::{Assembly, Backend, Factory, Spec, owned};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// The setting that names where large payloads are kept.
+pub const CLAIM_CHECK_STORE: &str = "claimCheckStore";
+/// The broker setting for how long event ids are remembered, and its default.
+const DEDUPLICATION_WINDOW: &str = "deduplicationWindow";
+const DEDUPLICATION_WINDOW_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The embedded brokers of a process. There is one for each name, so that all apps share its dispatchers.
+pub trait Brokers: Send + Sync {
+    /// The broker called `name`.
+    ///
+    /// # Errors
+    /// If its store could not be opened.
+    fn open(&self, backend: Backend, name: &str) -> Result<Arc<Broker>, Failure>;
+
+    /// Whether it has been opened before.
+    fn is_open(&self, backend: Backend, name: &str) -> bool;
+}
+
+pub(crate) struct PubsubFactory;
+
+impl Factory for PubsubFactory {
+    fn types(&self) -> &'static [&'static str] {
+        &["pubsub.*"]
+    }
+
+    fn check(&self, _: &Component, settings: &Settings<'_>, is_external: bool) -> Vec<Issue> {
+        retention::issues(settings, is_external)
+    }
+
+    fn prepare_for_plugin(&self, settings: &mut BTreeMap<String, String>, app_id: &str) {
+        // As in Dapr, the consumer group defaults to the app id.
+        let group = settings.entry("consumerID".to_owned()).or_default();
+        if group.trim().is_empty() {
+            app_id.clone_into(group);
+        }
+    }
+
+    fn build(&self, assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<Vec<String>, Failure> {
+        let Spec { component, name, backend, ref settings, .. } = *spec;
+        if component.metadata.iter().any(|entry| has_placeholder(entry, "{namespace}")) {
+            assembly.notices.push(format!(
+                "{name} has {{namespace}} in its metadata. Unlike in Dapr, its topics are still shared by all namespaces"
+            ));
+        }
+        let in_flight = settings.integer("maxInFlight", 1..=10_000)?;
+        let in_flight = in_flight.and_then(|count| u32::try_from(count).ok());
+        let window = settings.text(DEDUPLICATION_WINDOW).map(|text| {
+            let wanted = "a time such as 24h or 10m";
+            spellings::duration(text).map_err(|_| settings.malformed(DEDUPLICATION_WINDOW, wanted))
+        });
+        if backend != Backend::Engine && settings.text(CLAIM_CHECK_STORE).is_some() {
+            let why = "only topics in the durable embedded store have a claim check";
+            return Err(settings.unusable(CLAIM_CHECK_STORE, why).into());
+        }
+        let group = settings.text("consumerID").unwrap_or(assembly.app_id);
+        let mut streams = BTreeSet::new();
+        let (in_flight, broker) = if backend == Backend::External {
+            let opened: Arc<dyn ExternalBroker> = spec.connect()?;
+            (opened.in_flight(in_flight), external_broker(assembly, spec, opened, group)?)
+        } else {
+            streams.extend(retention::topics(settings, "streams"));
+            (in_flight, retention::embedded_broker(assembly, spec, group)?.into())
+        };
+        let pubsub = PubsubComponent {
+            app: assembly.storage_name(),
+            name: name.into(),
+            scopes: settings.topic_scopes()?,
+            streams,
+            broker,
+            consumer_group: group.to_owned(),
+            outbound: assembly.policy(name, ComponentBlock::Pubsub, Direction::Outbound)?,
+            inbound: assembly.runtime.policy(name, ComponentBlock::Pubsub, Direction::Inbound)?,
+            policies: assembly.built.resiliencies.clone(),
+            max_in_flight: in_flight.unwrap_or_default(),
+            deduplication_window: window.transpose()?.unwrap_or(DEDUPLICATION_WINDOW_DEFAULT),
+        };
+        assembly.built.insert(name.to_owned(), Arc::new(pubsub));
+        Ok(owned(PUBSUB_CAPABILITIES))
+    }
+}
+
+fn external_broker(
+    assembly: &mut Assembly<'_>,
+    spec: &Spec<'_>,
+    opened: Arc<dyn ExternalBroker>,
+    group: &str,
+) -> Result<AnyBroker, Failure> {
+    let whole = format!("{}\n{}", assembly.namespace, spec.settings.whole());
+    let mut broker = External::new(opened, assembly.world(), &whole).with_group(group);
+    if let Ok(space) = assembly.runtime.space(Backend::Engine) {
+        // Prefixed with the app id, since other apps may use this name for another system.
+        let name = format!("{}/{}", assembly.app_id, spec.name);
+        broker = broker.with_store_in(space, assembly.own_namespace(), &name);
+    }
+    let running = assembly
+        .runtime
+        .running()
+        .and_then(|all| Some(all.of::<PubsubComponent>().get(spec.name)?.broker.clone()));
+    let broker = broker.or_same(running);
+    retention::keep_copies(assembly, &broker, &spec.settings)?;
+    Ok(broker)
+}
+
+fn has_placeholder(entry: &NamedValue, placeholder: &str) -> bool {
+    matches!(&entry.value, ValueSource::Literal(text) if text.contains(placeholder))
+}

@@ -1,0 +1,137 @@
+//! Builds a component of the type `state.cached`.
+
+use crate::{
+    CacheSettings, Capability,
+    api::{CachedComponent, StateComponent},
+};
+use outrigger_command::failure::Failure;
+use outrigger_resources::{Component, Issue, Settings, spellings};
+use outrigger_server::factory::{Assembly, Backend, Factory, Spec, Stage};
+use std::{sync::Arc, time::Duration};
+
+const TYPE: &str = "state.cached";
+const BYTES_DEFAULT: u64 = 64 << 20;
+const BYTES_MIN: usize = 1 << 10;
+const PENDING_DEFAULT: u64 = 1_000_000;
+
+/// Whether `component` is a cache.
+#[must_use]
+pub fn is_cache(component: &Component) -> bool {
+    component.type_name.eq_ignore_ascii_case(TYPE)
+}
+
+pub(crate) struct CacheFactory;
+
+impl Factory for CacheFactory {
+    fn types(&self) -> &'static [&'static str] {
+        &[TYPE]
+    }
+
+    fn stage(&self) -> Stage {
+        Stage::Caches
+    }
+
+    fn build(&self, assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<Vec<String>, Failure> {
+        let Spec { name, ref settings, .. } = *spec;
+        let store = settings.required("store")?;
+        let Some(behind) = assembly.built.of::<StateComponent>().get(store) else {
+            let why = format!(
+                "the app has no state store {store} that is not a cache itself{}",
+                assembly.built.why_left_out(store)
+            );
+            return Err(settings.unusable("store", &why).into());
+        };
+        if !behind.store.capabilities().has(Capability::OneSite) {
+            let why = "a cache would hide the writes, the siblings and the context of other sites, and a replicated store answers from its own site anyway";
+            return Err(settings.unusable("store", why).into());
+        }
+        let cache = read_settings(settings, store, (assembly.storage_name(), name.to_owned()))?;
+        let writes_back = cache.writes_back;
+        warn_of_cache(assembly, name, store, writes_back);
+        assembly.built.insert(
+            name.to_owned(),
+            Arc::new(CachedComponent::new(assembly.runtime.space(Backend::Engine)?, cache)),
+        );
+        let of_store = assembly
+            .built
+            .registered
+            .iter()
+            .filter(|it| it.name == store)
+            .flat_map(|it| it.capabilities.clone());
+        Ok(of_store
+            .filter(|it| !writes_back || !["ETAG", "TRANSACTIONAL"].contains(&&**it))
+            .collect())
+    }
+}
+
+fn read_settings(
+    settings: &Settings<'_>,
+    store: &str,
+    owner: (String, String),
+) -> Result<CacheSettings, Failure> {
+    let writes_back = match settings.text("writes").map(str::to_ascii_lowercase).as_deref() {
+        None | Some("through") => false,
+        Some("back") => true,
+        Some(_) => return Err(settings.malformed("writes", "through or back").into()),
+    };
+    let size = settings
+        .text("maxSize")
+        .map_or(Ok(BYTES_DEFAULT), spellings::size)
+        .ok()
+        .and_then(|it| usize::try_from(it).ok());
+    Ok(CacheSettings {
+        store: store.to_owned(),
+        owner,
+        ttl: duration(settings, "ttl", 60, (86_400, "a duration such as 60s, of a day at most"))?,
+        bytes_max: size
+            .filter(|it| *it >= BYTES_MIN)
+            .ok_or_else(|| settings.malformed("maxSize", "a size such as 64Mi, of 1Ki at least"))?,
+        writes_back,
+        flush_interval: duration(
+            settings,
+            "flushInterval",
+            1,
+            (60, "a duration such as 1s, of a minute at most"),
+        )?,
+        pending_max: settings
+            .integer("maxPending", 1..=100_000_000)?
+            .map_or(PENDING_DEFAULT, i64::cast_unsigned),
+    })
+}
+
+fn warn_of_cache(assembly: &mut Assembly<'_>, name: &str, store: &str, writes_back: bool) {
+    if writes_back
+        && assembly
+            .built
+            .registered
+            .iter()
+            .any(|it| it.name == store && it.type_name.eq_ignore_ascii_case("state.in-memory"))
+    {
+        assembly.notices.push(format!(
+            "{name} writes back to {store}, which each runtime has for itassembly. Only the one that flushes keeps the writes."
+        ));
+    }
+    if let Some((other, _)) =
+        assembly.built.of::<CachedComponent>().iter().find(|(_, it)| {
+            it.settings().store == store && (writes_back || it.settings().writes_back)
+        })
+    {
+        assembly.notices.push(format!(
+            "{other} and {name} both cache {store}, and one writes back. Write each key through one of them: a flush replaces what the other has written."
+        ));
+    }
+}
+
+/// The default and the maximum are seconds.
+fn duration(
+    settings: &Settings<'_>,
+    name: &'static str,
+    default: u64,
+    (max, wanted): (u64, &str),
+) -> Result<Duration, Issue> {
+    let given =
+        settings.text(name).map_or(Ok(Duration::from_secs(default)), spellings::duration).ok();
+    given
+        .filter(|it| !it.is_zero() && *it <= Duration::from_secs(max))
+        .ok_or_else(|| settings.malformed(name, wanted))
+}

@@ -1,0 +1,76 @@
+//! The innermost layer: the store itself, under its resiliency policy.
+
+use super::{Commit, Items, Layer, Read, StateStore};
+use crate::{
+    AnyStore, ApplyError, Change,
+    api::{
+        codes,
+        operation::{TRANSACT, apply_class, read_class},
+    },
+};
+use outrigger_server::{errors::Fault, policies::OpenAttempts};
+use std::sync::atomic::Ordering;
+
+pub(in crate::api::operation) struct Backing;
+
+impl Layer for Backing {
+    async fn read(&self, store: &StateStore<'_>, read: Read<'_>) -> Result<Items, Fault> {
+        let shard = store.shard_policy(read.keys.iter().map(String::as_str));
+        let reading = |_| store.store().read(read.keys, store.oldest);
+        read.result(
+            store,
+            store.run(read.operation(), shard, read.deadline, read_class, reading).await,
+        )
+    }
+
+    async fn write(&self, store: &StateStore<'_>, commit: Commit) -> Result<(), Fault> {
+        let Commit { kind, mut changes, fences, guard, mut also, deadline } = commit;
+        let backend = store.store();
+        if kind.0 == TRANSACT.0 && !backend.is_transactional() {
+            let name = &store.component.name;
+            let message = format!("state store {name} doesn't support transactions");
+            let fault = Fault::new(&codes::STATE_NO_TRANSACTIONS, message);
+            return Err(fault.about("state", name, false));
+        }
+        let operation = kind.0;
+        let shard = store.shard_policy(changes.iter().map(Change::key));
+        let once = store.component.outbound.is_idle();
+        let attempts = &OpenAttempts::default();
+        let applying = |deadline| {
+            let (changes, also) = if once {
+                (std::mem::take(&mut changes), std::mem::take(&mut also))
+            } else {
+                (changes.clone(), also.clone())
+            };
+            let is_plain = fences.is_empty() && also.is_empty();
+            let fences = fences.clone();
+            let guard = &guard;
+            async move {
+                if let Some(mark) = &store.mark {
+                    mark.before_write(deadline).await?;
+                }
+                attempts.begin();
+                let result = match backend {
+                    AnyStore::Embedded(backend) if !guard.is_empty() => {
+                        let conditions = (fences, guard.clone());
+                        let joined =
+                            store.joined.as_ref().map(|(space, ..)| backend.through(space));
+                        let backend = joined.as_ref().unwrap_or(backend);
+                        let applying = backend.apply_guarded(changes, conditions, also, deadline);
+                        Box::pin(applying).await.map(|applied| applied.revision)
+                    }
+                    AnyStore::External(backend) if is_plain && operation != TRANSACT.0 => {
+                        backend.apply_bulk(changes, deadline).await.map(|()| 0)
+                    }
+                    _ => backend.apply_with(changes, fences, also, deadline).await,
+                };
+                attempts.end(result.as_ref().err().is_none_or(ApplyError::may_have_effect));
+                result
+            }
+        };
+        let result = store.run(operation, shard, deadline, apply_class, applying).await;
+        let revision = store.written(kind, result).map_err(|fault| attempts.overall(fault))?;
+        store.revision.store(revision, Ordering::Relaxed);
+        Ok(())
+    }
+}

@@ -1,0 +1,61 @@
+//! The layer that encrypts and decrypts values.
+
+use super::{Commit, Items, Layer, Read, StateStore, WriteKind};
+use crate::{
+    Change, EncryptionError, Item,
+    api::{StateComponent, codes},
+};
+use outrigger_server::errors::Fault;
+
+pub(in crate::api::operation) struct Encrypted<L>(pub(super) L);
+
+impl<L: Layer> Layer for Encrypted<L> {
+    async fn read(&self, store: &StateStore<'_>, read: Read<'_>) -> Result<Items, Fault> {
+        let items = self.0.read(store, read).await?;
+        let decrypt = |(item, physical): (Result<_, Fault>, &String)| {
+            store.decrypt(read.single.unwrap_or_else(|| store.logical_key(physical)), item?)
+        };
+        Ok(items.into_iter().zip(read.keys).map(decrypt).collect())
+    }
+
+    async fn write(&self, store: &StateStore<'_>, mut commit: Commit) -> Result<(), Fault> {
+        store.encrypt(commit.kind, &mut commit.changes)?;
+        self.0.write(store, commit).await
+    }
+}
+
+impl StateStore<'_> {
+    pub(in crate::api) fn decrypt(
+        &self,
+        key: &str,
+        stored: Option<Item>,
+    ) -> Result<Option<Item>, Fault> {
+        let StateComponent { name, encryption, .. } = &*self.component;
+        // Without keys, only the mark tells the ciphertext of an external store from an app's own bytes.
+        if self.mark.as_ref().is_some_and(|mark| mark.refuses_writes())
+            && stored.as_ref().is_some_and(|item| crate::encryption::split(&item.data).is_some())
+        {
+            let message = format!(
+                "could not get {key} from state store {name}: it is encrypted, and the component has no keys"
+            );
+            return Err(Fault::new(&codes::STATE_DECRYPT, message));
+        }
+        stored.map(|item| encryption.decrypt(item)).transpose().map_err(|error| {
+            let message = format!("could not get {key} from state store {name}: {error}");
+            Fault::new(&codes::STATE_DECRYPT, message)
+        })
+    }
+
+    /// Turns the values of `changes` into their stored form.
+    pub(in crate::api) fn encrypt(
+        &self,
+        WriteKind(_, entry, what): WriteKind,
+        changes: &mut [Change],
+    ) -> Result<(), Fault> {
+        self.component.encryption.encrypt(changes).map_err(|error| {
+            let is_input = error == EncryptionError::Ambiguous;
+            let entry = if is_input { &codes::STATE_ENCRYPT } else { entry };
+            Fault::new(entry, format!("could not {what} {}: {error}", self.component.name))
+        })
+    }
+}
