@@ -266,3 +266,16 @@ fn the_schedule_of_a_version_that_is_held_back_waits_for_its_promotion() -> Resu
     eventually("a tick", first_tick);
     Ok(())
 }
+
+#[test]
+fn a_failing_version_opens_only_its_own_breaker() -> Result<()> {
+    let (operator, _old) = begin(&["50%:10m", "--outcomes", "10000"])?;
+    let (_new, new_app) = deploy(&operator, "v2", (500, 200))?;
+    let policy = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {circuitBreakers: {b: {timeout: 10m, trip: consecutiveFailures > 1}}}, targets: {apps: {shop: {circuitBreaker: b}}}}}";
+    let caller =
+        Start::sidecar("guarded").resource("r.yaml", policy).data(&operator.data).ready()?;
+    eventually("the open breaker", || call(&caller, &[]).contains("circuit").then_some(()));
+    assert!((0..50).any(|_| call(&caller, &[]) == "v1"));
+    assert_eq!(new_app.seen().iter().filter(|it| it.path.ends_with("/work")).count(), 2);
+    Ok(())
+}

@@ -83,6 +83,19 @@ impl Requirements {
         move |channel| channel.takes(self) && best.is_none_or(|best| rank(channel) == best)
     }
 
+    /// The version on trial that the call is for: the one that it names, or a new one that does not have all calls yet.
+    pub(crate) fn version_on_trial(&self) -> Option<&str> {
+        let (split, is_for_new) = self.side.as_ref()?;
+        match &self.version {
+            // Only known versions count, since callers choose the header.
+            Some(named) => {
+                split.new.iter().chain(&split.losers).map(String::as_str).find(|it| named == it)
+            }
+            None if *is_for_new && split.share < 1.0 => split.new.as_deref(),
+            None => None,
+        }
+    }
+
     pub(super) fn is_for_new(&self) -> bool {
         self.side.as_ref().is_some_and(|(_, is_for_new)| *is_for_new)
     }

@@ -145,7 +145,7 @@ pub struct Instances {
     /// For an app that has lost all instances: its last channel, and when it was lost.
     left: Option<(Arc<AppChannel>, Mono)>,
     /// How its calls are divided between its versions.
-    pub(super) split: Option<Arc<Split>>,
+    pub(crate) split: Option<Arc<Split>>,
 }
 
 impl Instances {

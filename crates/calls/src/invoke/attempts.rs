@@ -93,6 +93,14 @@ impl<'a> Terms<'a> {
             is_sent_once: call.is_sent_once,
         }
     }
+
+    /// The retries of a policy replace reconnects. A request that cannot be replayed can still wait for the app to become reachable.
+    fn reconnect_under(self, policy: &'a CallPolicy, replayable: bool) -> Option<&'a Retry> {
+        match &policy.policy().retry {
+            None => self.reconnect,
+            Some(retry) => (!replayable).then_some(retry),
+        }
+    }
 }
 
 impl Invoker {
@@ -134,17 +142,14 @@ impl Invoker {
         let replayable = request.upload.replayable() && !terms.is_sent_once;
         let (settings, repeats) = (policy.for_call(replayable), policy.may_repeat(replayable));
         let operation = &*target.operation(terms.access.operation().as_str());
-        let state = policy.state(operation, &request, world.mono());
+        let on_trial = policy.operation_on_trial(operation, instances, &request.head.headers);
+        let state = policy.state(on_trial.as_deref().unwrap_or(operation), &request, world.mono());
         let overall_deadline = policy.overall_deadline(world, terms.timeouts);
         let deadline = terms.context.deadline.earliest(overall_deadline);
         let context = &CallContext { deadline, ..terms.context };
         let timeouts = attempt_timeouts(settings, terms.timeouts);
-        // A request that cannot be replayed can still wait for the app to become reachable.
-        let reconnect = match &policy.policy().retry {
-            None => terms.reconnect,
-            retry => retry.as_ref().filter(|_| !replayable),
-        };
-        let terms = &Terms { timeouts, reconnect, ..terms };
+        let terms =
+            &Terms { timeouts, reconnect: terms.reconnect_under(policy, replayable), ..terms };
         let balancing = &policy.balancing(instances, &request.head.headers, world.mono());
         let bulkhead = state.bulkhead();
         let mut request = Some(request);
@@ -190,7 +195,9 @@ impl Invoker {
             },
         );
         let mut result = policy.final_result(called.await, target.id(), terms.log);
-        policy.record_result(&result, operation, world);
+        if on_trial.is_none() {
+            policy.record_result(&result, operation, world);
+        }
         inbound::apply_shed_level(&result, target, &state, world);
         if let Some((counted, response)) = counted.zip(result.as_mut().ok()) {
             counted.write_headers(response);

@@ -17,7 +17,9 @@ use super::{
 };
 use crate::{
     Body, CallError, CallFallback, CallerLimits, FaultInjection, HttpCache, Instances, Target,
-    Timeouts, fault_injection,
+    Timeouts,
+    directory::Requirements,
+    fault_injection,
     http_client::{NEVER, Outgoing},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -248,6 +250,21 @@ impl CallPolicy {
         let Some(balancer) = balancer else { return Balancing::NONE };
         let key = self.options.sticky.as_ref().and_then(|by| by.key(headers));
         balancer.among(instances, key, headers, now)
+    }
+
+    /// `OPERATION@VERSION`, if a call is for a version on trial. That has breakers of its own, so that it cannot cut off the others.
+    pub(crate) fn operation_on_trial(
+        &self,
+        operation: &str,
+        instances: &Instances,
+        headers: &HeaderMap,
+    ) -> Option<String> {
+        if self.breakers.is_none() || instances.split.is_none() {
+            return None;
+        }
+        let key = self.options.sticky.as_ref().and_then(|by| by.key(headers));
+        let required = Requirements::of_call(headers, instances, key, false);
+        Some(format!("{operation}@{}", required.version_on_trial()?))
     }
 
     /// The state for a call: the breaker of `operation`, and the bulkhead of the request's caller.
