@@ -38,5 +38,6 @@ mod sharded;
 mod state;
 mod state_copy;
 mod state_reloads;
+mod state_restarts;
 mod state_stacks;
 mod two_phase;

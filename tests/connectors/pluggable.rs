@@ -1,6 +1,6 @@
 //! Pluggable components: a program on a Unix socket that is a state store, a broker, a binding and a secret store.
 
-mod program;
+pub(crate) mod program;
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
@@ -66,7 +66,7 @@ fn state() -> Result<()> {
     let removed = node.send("DELETE", "/v1.0/state/store/b", &[], b"")?;
     ensure!(removed.status == 204 && node.get("/v1.0/state/store/b")?.status == 204);
     let text = value(&node, "/v1.0/metadata")?["components"][0]["capabilities"].to_string();
-    ensure!(text == r#"["ETAG","TRANSACTIONAL"]"#, "{text}");
+    ensure!(text == r#"["ETAG","TRANSACTIONAL","TTL"]"#, "{text}");
     ensure!(program.count("StateStore store place=here") == 1, "{:?}", program.calls());
     Ok(())
 }

@@ -464,3 +464,77 @@ fn a_hash_of_another_program_stops_a_move() -> Result<()> {
     assert!(refusal.contains("has other fields"), "{refusal}");
     Ok(())
 }
+
+#[test]
+fn the_state_of_actors_is_gathered_and_then_moves_with_the_other_keys() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    let stores = ["0", "1", "2"].map(|number| {
+        component(
+            &format!("r{number}"),
+            "state.redis",
+            "v1",
+            &[("redisHost", &redis.address()), ("redisDB", number)],
+        )
+    });
+    let ids = Vec::from_iter((0..20).map(|id| id.to_string()).chain(["counter".to_owned()]));
+    for id in &ids {
+        redis.cli(&["HSET", &format!("shop||Cart||{id}||total"), "data", "7", "version", "1"])?;
+    }
+    let count_in = |number| {
+        redis.cli(&["-n", number, "KEYS", "*||total"]).map(|keys| keys.matches("Cart").count())
+    };
+    let mut without_actors = shop(&stores, &[("shards", "r0, r1")]).ready()?;
+    change(&without_actors, json!({"action": "split", "from": "r0", "to": "r1"}))?;
+    assert_eq!(count_in("0")?, ids.len(), "actors may be using that shard directly");
+    without_actors.stop()?;
+
+    let node = shop(&stores, &[("shards", "r0, r1, r2"), ("actorStateStore", "true")]).ready()?;
+    let read = |id: &String| node.get(&format!("/v1.0/actors/Cart/{id}/state/total")).unwrap();
+    eventually("the first actor", || (read(&ids[0]).status < 500).then_some(()));
+    assert!(ids.iter().all(|id| read(id).json() == 7));
+    change(&node, json!({"action": "add", "shard": "r2"}))?;
+    change(&node, json!({"action": "remove", "shard": "r1"}))?;
+    assert!(ids.iter().all(|id| read(id).json() == 7));
+    assert_eq!([count_in("0")? + count_in("2")?, count_in("1")?], [ids.len(), 0]);
+    Ok(())
+}
+
+#[test]
+fn the_outbox_goes_on_without_either_shard_even_after_a_restart() -> Result<()> {
+    let without = |lost: usize| {
+        let mut servers = [Redis::start(&[])?, Redis::start(&[])?];
+        let broker = Redis::start(&[])?;
+        let files = [
+            component("a", "state.redis", "v1", &[("redisHost", &servers[0].address())]),
+            component("b", "state.redis", "v1", &[("redisHost", &servers[1].address())]),
+            component("bus", "pubsub.redis", "v1", &[("redisHost", &broker.address())]),
+        ];
+        let settings = [
+            ("shards", "a, b"),
+            ("pins", "0=a, 1=b"),
+            ("outboxPublishPubsub", "bus"),
+            ("outboxPublishTopic", "saved"),
+        ];
+        let publishes = |node: &Node, count: &str| {
+            assert_eq!(transact(node, &[&(1 - lost).to_string()], count).unwrap().status, 204);
+            eventually("the event", || {
+                (broker.cli(&["XLEN", "saved"]).ok()? == count).then_some(())
+            });
+        };
+        let mut node = shop(&files, &settings).ready()?;
+        publishes(&node, "1");
+        servers[lost].kill();
+        // Longer than the lease of a publisher.
+        thread::sleep(std::time::Duration::from_secs(6));
+        publishes(&node, "2");
+        node.stop()?;
+        publishes(&shop(&files, &settings).ready()?, "3");
+        Ok(())
+    };
+    thread::scope(|scope| {
+        [0, 1]
+            .map(|lost| scope.spawn(move || without(lost)))
+            .into_iter()
+            .try_for_each(|it| it.join().unwrap())
+    })
+}

@@ -13,7 +13,12 @@ use std::{
     time::Duration,
 };
 
-fn redis_component(name: &str, kind: &str, address: &str, more: &[(&str, &str)]) -> String {
+pub(crate) fn redis_component(
+    name: &str,
+    kind: &str,
+    address: &str,
+    more: &[(&str, &str)],
+) -> String {
     component(name, kind, "v1", &[&[("redisHost", address)], more].concat())
 }
 
@@ -23,7 +28,7 @@ fn until_logged(node: &Node, text: &str, times: usize) {
     });
 }
 
-fn transact(node: &Node, store: &str, number: u32) -> bool {
+pub(crate) fn transact(node: &Node, store: &str, number: u32) -> bool {
     let operations =
         json!([{"operation": "upsert", "request": {"key": "k", "value": format!("<{number}>")}}]);
     node.post(&format!("/v1.0/state/{store}/transaction"), &json!({"operations": operations}))
@@ -44,7 +49,7 @@ fn with_outbox(name: &str, redis: &Redis, database: Option<&str>) -> String {
     }
 }
 
-fn published(broker: &Redis) -> BTreeSet<u32> {
+pub(crate) fn published(broker: &Redis) -> BTreeSet<u32> {
     let events = broker.cli(&["XRANGE", "saved", "-", "+"]).unwrap_or_default();
     events.split('<').filter_map(|rest| rest.split_once('>')?.0.parse().ok()).collect()
 }
@@ -184,5 +189,70 @@ fn every_acknowledged_event_arrives_through_random_changes() -> Result<()> {
     });
     ensure!(!acknowledged.is_empty());
     eventually("all events", || (published(&redis) == acknowledged).then_some(()));
+    Ok(())
+}
+
+#[test]
+fn every_acknowledged_write_arrives_through_random_changes_and_a_kill() -> Result<()> {
+    const SEED: u8 = 62;
+    const NAMES: [&str; 3] = ["one", "two", "three"];
+    let redis = Redis::start(&[])?;
+    let data = Folder::new("changes")?;
+    let store = redis_component("db", "state.redis", &redis.address(), &[]);
+    let start = |cache: &str| {
+        Start::sidecar("shop")
+            .data(data.path())
+            .resource("db.yaml", &store)
+            .resource("cache.yaml", cache)
+            .ready()
+    };
+    let cache = |name, writes, step: u8| {
+        let ttl = format!("{}s", 60 + step);
+        let settings = [
+            ("store", "db"),
+            ("writes", writes),
+            ("flushInterval", "200ms"),
+            ("adopts", "first"),
+            ("ttl", &ttl),
+        ];
+        component(name, "state.cached", "v1", &settings)
+    };
+    let mut node = start(&cache("first", "back", 0))?;
+    let mut newest = [0; 8];
+    let mut number = 0;
+    for step in 1..=8 {
+        let pick = |what, count| fingerprint(&[SEED, step, what]) as usize / 7 % count;
+        let next =
+            cache(NAMES[pick(0, NAMES.len())], ["back", "back", "through"][pick(1, 3)], step);
+        let reloads = node.log().matches("resources reloaded").count();
+        node.home.write("resources/cache.yaml", &next)?;
+        wait::within(wait::SOON * 4, "the reload", || {
+            number += 1;
+            let key = number % newest.len();
+            let save = |name| {
+                node.post(
+                    &format!("/v1.0/state/{name}"),
+                    &json!([{"key": key.to_string(), "value": number}]),
+                )
+            };
+            if NAMES
+                .into_iter()
+                .chain(["first"])
+                .any(|name| save(name).is_ok_and(|it| it.status == 204))
+            {
+                newest[key] = number;
+            }
+            (node.log().matches("resources reloaded").count() > reloads).then_some(())
+        });
+        if step == 7 {
+            node.kill()?;
+            node = start(&cache(NAMES[pick(2, NAMES.len())], "back", step))?;
+        }
+    }
+    for (key, value) in newest.into_iter().enumerate() {
+        wait::within(wait::SOON * 6, "the newest write", || {
+            (node.get(&format!("/v1.0/state/db/{key}")).ok()?.json() == value).then_some(())
+        });
+    }
     Ok(())
 }

@@ -1,15 +1,16 @@
 //! Every use of a state store, on every stack of layers and every backend. A cell works, or is refused with a reason.
 //!
-//! The table in `docs/reference/state-features.md` says which, and this test holds the two together.
+//! The table in `docs/reference/state-features.md` is generated from the capabilities, and this test holds it to the real stores.
 
+use crate::pluggable::program::Program;
 use anyhow::{Context, Result, bail, ensure};
 use outrigger_tests::{
-    App, Node, Reply, Start,
+    App, Folder, Node, Reply, Start,
     app::subscriptions,
     components::component,
     http::Response,
     ports,
-    servers::{Postgres, Redis},
+    servers::{Cassandra, Postgres, Redis},
     wait,
 };
 use serde_json::{Value, json};
@@ -19,6 +20,13 @@ const TABLE: &str = include_str!("../../docs/reference/state-features.md");
 const KEY: &str = "000102030405060708090a0b0c0d0e0f";
 const STORE: &str = "/v1.0/state/statestore";
 const SAGA: &str = "{apiVersion: outrigger.dev/v1, kind: Saga, metadata: {name: hold}, spec: {steps: [{name: hold, locks: {store: statestore, keys: [held]}, wait: {signal: go}}]}}";
+
+const REFUSALS: [&str; 4] = [
+    "ERR_STATE_NOT_SUPPORTED",
+    "actors cannot use",
+    "doesn't support transactions",
+    "does not support querying",
+];
 
 type Use = fn(&Stack) -> Result<()>;
 
@@ -55,6 +63,7 @@ struct Stack {
     node: Node,
     app: App,
     has_outbox: bool,
+    _pluggable: (Option<Program>, Folder),
 }
 
 impl Stack {
@@ -88,7 +97,10 @@ impl Stack {
         }
         let store = if layers.contains("shards") {
             files.extend([stored("a", backend()?, &[]), stored("b", backend()?, &[])]);
-            ("state.sharded", vec![("shards", "a, b".to_owned())])
+            (
+                "state.sharded",
+                vec![("shards", "a, b".to_owned()), ("actorStateStore", "true".to_owned())],
+            )
         } else if layers.contains("sites") {
             (
                 "state.replicated",
@@ -106,28 +118,36 @@ impl Stack {
             "/dapr/subscribe" => Reply::json(&subscriptions("bus", &["saved"])),
             _ => Reply::status(200),
         })?;
+        let sockets = Folder::new("stacks")?;
+        let program = (store.0 == "state.mine")
+            .then(|| Program::start(&sockets.join("mine.sock")))
+            .transpose()?;
         let start = |outbox: &[(&str, &str)]| {
             let key = Vec::from_iter(is_encrypted.then_some(("primaryEncryptionKey", KEY)));
             let store = stored(name, store.clone(), &[outbox, &key].concat());
             Start::sidecar("shop")
                 .app_port(app.port)
+                .environment("DAPR_COMPONENTS_SOCKETS_FOLDER", sockets.path())
                 .resource("store.yaml", &store)
                 .resource("others.yaml", &files.join("\n---\n"))
                 .ready()
         };
-        match start(&[("outboxPublishPubsub", "bus"), ("outboxPublishTopic", "saved")]) {
-            Err(refusal) if format!("{refusal:#}").contains("outboxPublish") => {
-                Ok(Self { node: start(&[])?, app, has_outbox: false })
-            }
-            node => Ok(Self { node: node?, app, has_outbox: true }),
-        }
+        let (node, has_outbox) =
+            match start(&[("outboxPublishPubsub", "bus"), ("outboxPublishTopic", "saved")]) {
+                Err(refusal) if format!("{refusal:#}").contains("outboxPublish") => {
+                    (start(&[])?, false)
+                }
+                node => (node?, true),
+            };
+        until("the store", || Ok(node.get(&format!("{STORE}/none"))?.status == 204))?;
+        Ok(Self { node, app, has_outbox, _pluggable: (program, sockets) })
     }
 
     /// The response to a request that has succeeded.
     fn post(&self, path: &str, body: Value) -> Result<Response> {
         let response = self.node.post(path, &body)?;
         let text = response.text();
-        if ["ERR_STATE_NOT_SUPPORTED", "actors cannot use"].iter().any(|it| text.contains(it))
+        if REFUSALS.iter().any(|it| text.contains(it))
             || response.status == 400 && path.contains("ifFence")
         {
             bail!(Refused(text));
@@ -204,6 +224,7 @@ fn queries(stack: &Stack) -> Result<()> {
         STORE,
         (0..10).map(|n| json!({"key": format!("q{n}"), "value": {"q": n}})).collect(),
     )?;
+    stack.post("/v1.0-alpha1/state/statestore/query", json!({}))?;
     until("four results", || {
         let found = stack
             .post("/v1.0-alpha1/state/statestore/query", json!({"filter": {"GTE": {"q": 6}}}))?
@@ -213,9 +234,11 @@ fn queries(stack: &Stack) -> Result<()> {
 }
 
 /// Adds 1 to the counter at `path` twelve times, from several threads, and four more times with one inbox id.
-fn add_thirteen(stack: &Stack, path: &str) -> Result<()> {
+fn add_concurrently(stack: &Stack, path: &str) -> Result<()> {
+    // An addition with an inbox id is a transaction.
+    let has_inbox = stack.node.get("/v1.0/metadata")?.text().contains("TRANSACTIONAL");
     let add = || {
-        [None, None, Some("once"), None]
+        [None, None, has_inbox.then_some("once"), None]
             .into_iter()
             .try_for_each(|id| stack.post(path, json!({"add": 1, "inboxId": id})).map(drop))
     };
@@ -223,16 +246,16 @@ fn add_thirteen(stack: &Stack, path: &str) -> Result<()> {
         [(); 4].map(|()| scope.spawn(add)).into_iter().try_for_each(|it| it.join().unwrap())
     })?;
     let counted = stack.node.get(path)?.json();
-    ensure!(counted["value"] == 13, "{counted}");
+    ensure!(counted["value"] == if has_inbox { 13 } else { 16 }, "{counted}");
     Ok(())
 }
 
 fn counters(stack: &Stack) -> Result<()> {
-    add_thirteen(stack, "/v1.0-alpha1/counters/statestore/c")
+    add_concurrently(stack, "/v1.0-alpha1/counters/statestore/c")
 }
 
 fn counter_lifetimes(stack: &Stack) -> Result<()> {
-    add_thirteen(stack, "/v1.0-alpha1/counters/statestore/day?metadata.ttlInSeconds=86400")?;
+    add_concurrently(stack, "/v1.0-alpha1/counters/statestore/day?metadata.ttlInSeconds=86400")?;
     let path = "/v1.0-alpha1/counters/statestore/quota";
     stack.post(path, json!({"add": 1_000_000}))?;
     // Further additions do not put its end off, and what it had before ends too.
@@ -295,8 +318,9 @@ fn semantic_locks(stack: &Stack) -> Result<()> {
 fn check(name: &str, backend: &dyn Fn() -> Result<Backend>) -> Result<()> {
     let rows =
         TABLE.lines().map(|line| Vec::from_iter(line.trim_matches('|').split('|').map(str::trim)));
-    let rows =
-        Vec::from_iter(rows.filter(|row| row.len() == 2 + USES.len() && row[1].contains(name)));
+    let rows = Vec::from_iter(
+        rows.filter(|row| row.len() == 2 + USES.len() && row[1].split(", ").any(|it| it == name)),
+    );
     ensure!(!rows.is_empty());
     let mut faults = Vec::new();
     for (row, is_encrypted) in rows.iter().flat_map(|row| [(row, false), (row, true)]) {
@@ -343,5 +367,41 @@ fn over_redis() -> Result<()> {
 fn over_postgres() -> Result<()> {
     check("PostgreSQL", &|| {
         Ok(("state.postgresql", vec![("connectionString", Postgres::shared()?.database()?.1)]))
+    })
+}
+
+#[test]
+fn over_a_pluggable_store() -> Result<()> {
+    check("pluggable", &|| Ok(("state.mine", Vec::new())))
+}
+
+#[test]
+#[ignore = "three servers: `cargo xtask test --long`"]
+fn over_a_redis_cluster() -> Result<()> {
+    let servers = Redis::cluster()?;
+    check("Redis Cluster", &|| {
+        servers.iter().try_for_each(|server| server.cli(&["FLUSHALL"]).map(drop))?;
+        Ok((
+            "state.redis",
+            vec![("redisHost", servers[0].address()), ("redisType", "cluster".to_owned())],
+        ))
+    })
+}
+
+#[test]
+#[ignore = "a slow server: `cargo xtask test --long`"]
+fn over_cassandra() -> Result<()> {
+    let server = Cassandra::start(1)?;
+    let next = std::cell::Cell::new(0);
+    check("Cassandra", &|| {
+        let table = format!("items{}", next.replace(next.get() + 1));
+        Ok((
+            "state.cassandra",
+            vec![
+                ("hosts", Cassandra::address(0)),
+                ("port", server.port.to_string()),
+                ("table", table),
+            ],
+        ))
     })
 }

@@ -149,8 +149,8 @@ fn a_response_that_ends_early_counts_only_if_it_is_whole_json() -> Result<()> {
 }
 
 #[test]
-fn a_sharded_store_serves_the_app_but_not_its_actors() -> Result<()> {
-    let settings = [("shards", "embedded:a"), ("actorStateStore", "true")];
+fn a_sharded_store_with_another_prefix_serves_the_app_but_not_its_actors() -> Result<()> {
+    let settings = [("shards", "embedded:a"), ("actorStateStore", "true"), ("keyPrefix", "name")];
     let store = outrigger_tests::components::component("orders", "state.sharded", "v1", &settings);
     let node = Start::sidecar("shop").resource("store.yaml", &store).ready()?;
     assert_eq!(node.get("/v1.0/state/orders/k")?.status, 204);

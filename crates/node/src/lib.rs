@@ -22,6 +22,7 @@ mod console;
 mod deleted_folder;
 mod engines;
 pub mod identity;
+mod leftovers;
 mod listeners;
 pub mod logging;
 pub mod peers;

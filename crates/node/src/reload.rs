@@ -362,6 +362,7 @@ async fn refresh(
     known.referred = referred_version;
     built.issues.extend(issues);
     known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
+    crate::leftovers::note_reload(known.sidecar.host());
     known.endings = endings(&loaded, &settings.configuration);
     known.loaded = loaded;
     known.configuration = configuration;

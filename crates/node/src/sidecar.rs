@@ -3,6 +3,7 @@
 use super::{
     BLOCKS, Node, Notice,
     components::{self, Built, Fetched, backend::Backend},
+    leftovers,
     listeners::{Listeners, Ports},
     resolution::Resolution,
     resources::{self, Loaded},
@@ -125,6 +126,9 @@ impl Sidecar {
         if let Ok(space) = node.engines.space(Backend::Engine) {
             BLOCKS.iter().for_each(|block| block.open(&host, &space));
         }
+        if !node.settings.allows_leftovers {
+            Box::pin(leftovers::refuse_start(&host, &built.components, &loaded)).await?;
+        }
         if !settings.profile.zone.is_empty() {
             // Outgoing calls count as coming from this zone.
             node.directory.set_zone(Some(settings.profile.zone.as_str().into()));
@@ -163,6 +167,8 @@ impl Sidecar {
             stopped.run_until_cancelled(Box::pin(watch_outages(Arc::clone(&watched)))).await;
             watched.forget_outages();
         });
+        let listing = stop().run_until_cancelled_owned(Box::pin(leftovers::keep_listed(host())));
+        self.spawn("leftovers", async { listing.await.unwrap_or_default() });
         for listener in listeners.http {
             self.spawn("http server", serve_http(host(), Surface::Full, listener, stop()));
         }

@@ -243,6 +243,12 @@ const OURS: &[Code] = &[
         "The runtime's log names the component and what to do. The old resources stay in force, and the reload is tried again every few seconds.",
     ),
     page(
+        "OUTR-0040",
+        "a start would leave work behind",
+        "Events of an outbox or pending writes of a cache wait under the name of a component that has been renamed, changed or removed.",
+        "Give its successor the entry adopts, as the message says, or start with the earlier files until the work is gone. --allow-leftovers starts all the same.",
+    ),
+    page(
         "OUTR-0045",
         "the sidecar cannot be injected",
         "A document given to `outrigger k8s inject` is not a Kubernetes object, its pod is malformed, or a dapr.io annotation has a value that the sidecar would refuse.",

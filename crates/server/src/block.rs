@@ -1,7 +1,7 @@
 //! [`Block`]: what a capability of the runtime tells about itself, and [`Blocks`]: the list of them that a runtime serves.
 
 use crate::{
-    Components, FoldedPath, HealthWatch, Host, Queue,
+    Components, FoldedPath, HealthWatch, Host, Leftover, Queue,
     errors::Entry,
     factory::{Assembly, Factory},
     grpc::{Methods, Rpc},
@@ -10,7 +10,7 @@ use crate::{
     problems::{Apps, ListedProblem},
 };
 use outrigger_command::{CommandSet, failure::Failure};
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use std::{
@@ -69,6 +69,16 @@ pub trait Block: Sync {
     /// The queues of the `old` components that none of the `new` ones would take over. A reload lets them run empty first.
     fn abandoned_queues(&self, _old: &Components, _new: &Components) -> Vec<Box<dyn Queue>> {
         Vec::new()
+    }
+
+    /// The app's work that none of `components` passes on. External systems are searched until the deadline.
+    fn leftovers<'a>(
+        &self,
+        _host: &'a Arc<Host>,
+        _components: &'a Components,
+        _deadline: Deadline,
+    ) -> FromStore<'a, Leftover> {
+        Box::pin(ready(Ok(Vec::new())))
     }
 
     /// `components` are about to replace those of `host`.

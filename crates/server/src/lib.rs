@@ -40,6 +40,7 @@ mod host;
 pub mod http;
 pub mod idempotency;
 pub mod key_prefix;
+mod leftover;
 mod listener;
 pub mod metadata;
 pub mod middleware;
@@ -65,6 +66,7 @@ pub use health::{
 pub use host::{
     AppConnection, AppHealthCheck, Host, HostParts, HostState, Settings, Shutdown, storage_name,
 };
+pub use leftover::{Adopts, Leftover, Waits};
 pub use listener::{
     BodyMemory, BrowserRequests, Client, ClientRequests, DirectCallers, HOST_PING, Listener,
     REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, Upgrade,

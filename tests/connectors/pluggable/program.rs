@@ -27,6 +27,7 @@ use std::{
     path::Path,
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 use tokio::{
     net::UnixListener,
@@ -41,7 +42,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 type RpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A running program. Dropping it ends it and all its connections.
-pub(super) struct Program {
+pub(crate) struct Program {
     log: CallLog,
     _runtime: Runtime,
 }
@@ -84,7 +85,7 @@ impl CallLog {
 }
 
 impl Program {
-    pub(super) fn start(socket: &Path) -> Result<Self> {
+    pub(crate) fn start(socket: &Path) -> Result<Self> {
         let runtime = Runtime::new()?;
         let log = CallLog::default();
         drop(std::fs::remove_file(socket));
@@ -92,7 +93,7 @@ impl Program {
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(COMPONENT_DESCRIPTORS)
             .build_v1alpha()?;
-        let store = Store { log: log.clone(), values: Arc::default() };
+        let store = Store { log: log.clone(), values: Arc::default(), expiries: Arc::default() };
         let broker = Broker { log: log.clone(), topic: broadcast::channel(16).0 };
         let services = Arc::new([
             served(reflection),
@@ -175,6 +176,8 @@ type Values = BTreeMap<String, (Bytes, u64)>;
 
 #[derive(Clone)]
 struct Store {
+    /// By etag.
+    expiries: Arc<Mutex<BTreeMap<u64, Instant>>>,
     log: CallLog,
     values: Arc<Mutex<(Values, u64)>>,
 }
@@ -199,7 +202,19 @@ impl Store {
             }
             match step {
                 Step::Set(set) => {
+                    let is_first_write = set.options.is_some_and(|it| it.concurrency == 1);
+                    if is_first_write && set.etag.is_none() && now.is_some() {
+                        return Err(mismatch());
+                    }
                     count += 1;
+                    if let Some(seconds @ 1..) =
+                        set.metadata.get("ttlInSeconds").and_then(|it| it.parse().ok())
+                    {
+                        self.expiries
+                            .lock()
+                            .unwrap()
+                            .insert(count, current_time() + Duration::from_secs(seconds));
+                    }
                     next.insert(set.key, (set.value, count));
                 }
                 Step::Delete(delete) => drop(next.remove(&delete.key)),
@@ -215,7 +230,9 @@ impl Store {
             &request.metadata,
         );
         let values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = values.0.get(&request.key).cloned();
+        let is_live =
+            |etag| self.expiries.lock().unwrap().get(etag).is_none_or(|at| current_time() < *at);
+        let found = values.0.get(&request.key).filter(|(_, etag)| is_live(etag)).cloned();
         let etag = found.as_ref().map(|(_, etag)| pb::Etag { value: etag.to_string() });
         (found.unwrap_or_default().0, etag)
     }
@@ -266,7 +283,7 @@ impl StateStore for Store {
         features(if is_plain {
             &["ETAG"]
         } else {
-            &["ETAG", "TRANSACTIONAL", "DELETE_WITH_PREFIX", "QUERY_API"]
+            &["ETAG", "TRANSACTIONAL", "TTL", "DELETE_WITH_PREFIX", "QUERY_API"]
         })
     }
 
@@ -542,4 +559,9 @@ impl SecretStore for Secrets {
     async fn ping(&self, _: Request<pb::PingRequest>) -> RpcResult<pb::PingResponse> {
         done()
     }
+}
+
+#[expect(clippy::disallowed_methods, reason = "it stands for another program, with its own clock")]
+fn current_time() -> Instant {
+    Instant::now()
 }

@@ -176,6 +176,7 @@ fn failover() -> Result<Tally> {
         "kafka::",
         "kafka_start::",
         "cassandra::",
+        "state_stacks::",
         "delivery::",
         "outbox::",
     ]);

@@ -9,11 +9,11 @@ use crate::{
     command::Command,
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Space;
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use outrigger_server::{
-    Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host, Queue,
+    Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host, Leftover, Queue,
     factory::Factory,
     metrics::Sample,
     problems::{Apps, ListedProblem},
@@ -62,9 +62,19 @@ impl Block for EventsBlock {
         api::queues::abandoned(old, new)
     }
 
+    fn leftovers<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        components: &'a Components,
+        _: Deadline,
+    ) -> FromStore<'a, Leftover> {
+        Box::pin(api::leftovers::find(host, components))
+    }
+
     fn reload<'a>(&self, host: &'a Arc<Host>, is_attached: bool) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let components = host.components.load_full();
+            api::leftovers::start_adoptions(host, &components);
             if let Some(subscriptions) = host.part::<Subscriptions>().get() {
                 subscriptions.update_streams(&components);
             }

@@ -40,7 +40,7 @@ const ADOPTED_AFTER: Duration = Duration::from_secs(2);
 /// How often such messages are looked for.
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(10);
 const NEVER: Wall = Wall(u64::MAX);
-const COMMIT_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
 /// The delayed messages of one broker.
 pub(crate) struct Delayed {
@@ -121,13 +121,20 @@ impl Delayed {
     pub(crate) async fn adopt(&self, unscoped: &str) {
         let (from, world) = (Self::new(self.space.clone(), unscoped), &**self.space.world());
         loop {
-            let pause = until_done(world, "delayed messages", || self.adopt_overdue(&from)).await;
+            let pause = until_done(world, "delayed messages", || {
+                self.adopt_overdue(&from, |it| !it.is_scoped)
+            })
+            .await;
             world.sleep(pause).await;
         }
     }
 
     /// Returns how long it is until the next look.
-    async fn adopt_overdue(&self, from: &Self) -> Result<Duration, StoreFault> {
+    pub(crate) async fn adopt_overdue(
+        &self,
+        from: &Self,
+        is_wanted: fn(&Later) -> bool,
+    ) -> Result<Duration, StoreFault> {
         let world = &**self.space.world();
         let mut left = from.due(world.wall().plus(ADOPTION_INTERVAL));
         loop {
@@ -138,9 +145,9 @@ impl Delayed {
             left = left.after(&last.stored_key);
             let now = world.wall();
             let wait = |due_ms| Wall(due_ms).plus(ADOPTED_AFTER).since(now);
-            let unscoped = rows.iter().filter(|row| !row.value.is_scoped);
+            let wanted = rows.iter().filter(|row| is_wanted(&row.value));
             let (overdue, coming): (Vec<_>, Vec<_>) =
-                unscoped.partition(|row| wait(row.key.1).is_zero());
+                wanted.partition(|row| wait(row.key.1).is_zero());
             let take = async |tx: Tx| {
                 for row in &overdue {
                     let found: Result<_, TransactError<StoreFault>> =

@@ -65,6 +65,7 @@
 //! kept per key.
 #![forbid(unsafe_code)]
 
+mod adoption;
 pub mod api;
 mod block;
 mod broker;
@@ -122,7 +123,7 @@ pub use kept::Handling;
 pub use member::{Connection, Peers, serve_member};
 pub use message::{NewMessage, Once, REPEATS};
 pub use pull::{Pulled, Puller};
-pub use relay::{Relay, StoredIn, forward};
+pub use relay::{Cipher, CipherError, Relay, StoredIn, forward};
 pub use replay::{GroupError, Place, Replayed};
 pub use stats::{DispatchStats, GroupStats, TopicStats};
 pub use subscription::{Batch, Left, SubscribeOptions, SubscriptionHandle};

@@ -92,24 +92,19 @@ pub(crate) fn groups<'a>(
 }
 
 impl Registered {
-    /// Whether the group has yet to handle an event that was published at `time` or earlier.
-    pub(crate) async fn has_event_from(
+    /// When the oldest event was published that the group has not settled.
+    pub(crate) async fn oldest_event(
         &self,
         snapshot: &dyn Snapshot,
-        time: Wall,
-    ) -> Result<bool, StoreFault> {
+    ) -> Result<Option<Wall>, StoreFault> {
         let name = (self.broker.clone(), self.topic.clone(), PARTITION, self.group.clone());
         let keys = TopicKeys::new(&self.broker, &self.topic);
         let unsettled = keys.between(read(snapshot, &CURSORS, &name).await?.floor.into(), None);
         let parked =
             KeyRange::prefix(GroupKeys::new(&self.broker, &self.topic, &self.group).parked);
-        for range in [parked, unsettled] {
-            let first = end_of(snapshot, &range, Direction::Forward).await?;
-            if first.is_some_and(|it| Wall(it.published_at_ms) <= time) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let first_parked = end_of(snapshot, &parked, Direction::Forward).await?;
+        let first_unsettled = end_of(snapshot, &unsettled, Direction::Forward).await?;
+        Ok(first_parked.iter().chain(&first_unsettled).map(|it| Wall(it.published_at_ms)).min())
     }
 
     pub(crate) fn lag<'a>(

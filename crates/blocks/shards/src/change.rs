@@ -105,7 +105,7 @@ impl Sharded {
             return self.accept(shard, is_dry_run).await;
         }
         let map = &*self.current_map().await?;
-        if !matches!(map.phase, Phase::Settled) {
+        if !matches!(map.phase, Phase::Settled) || self.awaits_actors(map) {
             return Err(busy());
         }
         let mut next = map.followed_by(Phase::Moving(map.layout.clone()));

@@ -137,7 +137,7 @@ impl Sharded {
     }
 
     /// `None` if it has expired.
-    fn copy_of(
+    pub(crate) fn copy_of(
         &self,
         key: String,
         Item { data, content_type, expires_at, .. }: Item,

@@ -134,6 +134,7 @@ impl Sharded {
             epoch: 1,
             adopted_at_ms,
             ids_copied_at_ms: 0,
+            places_actors: self.is_for_actors,
             shards,
             layout,
             phase: Phase::Joining,

@@ -47,6 +47,8 @@ pub struct Sharded {
     pub(crate) world: Arc<dyn World>,
     pub(crate) settings: ShardSettings,
     pub(crate) prefix: Prefix,
+    /// Whether the app's actors use it.
+    pub(crate) is_for_actors: bool,
     /// The key of the guard in each shard.
     pub(crate) guard_key: String,
     known: Mutex<Known>,
@@ -96,11 +98,20 @@ impl Sharded {
     /// It uses its shards from the first request on. Keys move only while some runtime runs [`Sharded::keep_moving`].
     #[must_use]
     pub fn new(settings: ShardSettings, world: Arc<dyn World>) -> Arc<Self> {
+        Self::open(settings, false, world)
+    }
+
+    pub(crate) fn open(
+        settings: ShardSettings,
+        is_for_actors: bool,
+        world: Arc<dyn World>,
+    ) -> Arc<Self> {
         let names = settings.stores.iter().map(|(name, ..)| name.clone());
         Arc::new(Self {
             prefix: Prefix(settings.prefix.clone()),
             guard_key: StoredKey::ShardGuard { prefix: &settings.prefix }.to_string(),
             turns: names.chain([String::new()]).map(|name| (name, Default::default())).collect(),
+            is_for_actors,
             known: Mutex::default(),
             recent: Recent::default(),
             evicting: Mutex::default(),

@@ -6,6 +6,7 @@
 //! | `PREFIX KEY||counter||N` | the counter |
 //! | `PREFIX inbox:ID||of||SHARD_KEY` | the transaction that has the id |
 //! | `PREFIX ||outbox||...{TAG}` | the transaction that has the events |
+//! | `PREFIX TYPE||ID||KEY` | the actor, `TYPE||ID`, if the map places actors |
 //!
 //! No other key is touched, so other apps can have maps of their own in the same stores, or none.
 
@@ -41,7 +42,17 @@ impl Prefix {
         StoredKey::parse_under(&self.0, stored)
     }
 
-    /// `None` for a key that is not the app's, or that stays in its shard.
+    /// The shard key of a key of an actor.
+    pub(crate) fn actor<'a>(&self, stored: &'a str) -> Option<&'a str> {
+        StoredKey::actor_under(&self.0, stored)
+    }
+
+    /// `None` for a key that is not the app's, or that stays in its shard. Actors that are not placed may use a shard directly.
+    pub(crate) fn placed<'a>(&self, stored: &'a str, places_actors: bool) -> Option<&'a str> {
+        self.shard_key(stored).or_else(|| places_actors.then(|| self.actor(stored)).flatten())
+    }
+
+    /// The same without actors.
     pub(crate) fn shard_key<'a>(&self, stored: &'a str) -> Option<&'a str> {
         match self.parse(stored)? {
             StoredKey::Value { key, .. } | StoredKey::InboxId { key, shard_key: None, .. } => {
@@ -58,7 +69,6 @@ impl Prefix {
                     }
                 }
             }
-            // Actors cannot use a sharded store, but may use one of its shards directly.
             StoredKey::ActorValue { .. }
             | StoredKey::ActorFence { .. }
             | StoredKey::EncryptionMark { .. }

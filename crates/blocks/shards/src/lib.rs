@@ -21,6 +21,7 @@
 //! | `copy.rs`, `mover.rs` | copying a key; passing over all, and deleting the old ones |
 #![forbid(unsafe_code)]
 
+mod actors;
 pub mod api;
 mod block;
 mod change;

@@ -8,11 +8,39 @@ use crate::{
     map::{Map, Phase},
     store::with_epoch,
 };
-use outrigger_state::{AnyStore, GetError, Listed, Listing, Refusal};
+use futures_util::future::join_all;
+use outrigger_kernel::BoxFuture;
+use outrigger_state::{AnyStore, GetError, Listed, Listing, Refusal, Shards};
+use std::{collections::BTreeSet, time::Duration};
+
+/// How long a shard has to answer before it counts as lost.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Shards for Sharded {
+    fn unreachable(&self) -> BoxFuture<'_, BTreeSet<String>> {
+        let probes = self.settings.stores.iter().map(|(name, _, store)| async {
+            let answer = self.in_time(PROBE_TIMEOUT, name, store.get(&self.guard_key)).await;
+            answer.is_err().then(|| name.clone())
+        });
+        let probes = join_all(probes);
+        Box::pin(async { probes.await.into_iter().flatten().collect() })
+    }
+
+    fn list_without<'a>(
+        &'a self,
+        lost: &'a BTreeSet<String>,
+        prefix: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Listing, GetError>> {
+        Box::pin(self.list_page(lost, prefix, after, limit))
+    }
+}
 
 impl Sharded {
     pub(crate) async fn list_page(
         &self,
+        lost: &BTreeSet<String>,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
@@ -27,10 +55,11 @@ impl Sharded {
             (parts.next().unwrap_or_default(), parts.next().unwrap_or_default(), parts.next());
         loop {
             let map = &self.map().await?;
-            let names = || map.shards.iter().map(|it| &*it.name);
+            self.check_actors_placed(map, [&*prefix])?;
+            let names = || map.shards.iter().map(|it| &*it.name).filter(|it| !lost.contains(*it));
             // The shard of the token may have left the map.
             let following = names().filter(|it| *it >= name).min();
-            let shard = following.unwrap_or(&map.shards[0].name);
+            let shard = following.or(names().next()).unwrap_or(&map.shards[0].name);
             let layout = format!(
                 "{}{}",
                 map.layout.version,
@@ -66,7 +95,7 @@ impl Sharded {
     ) -> Result<Vec<Listed>, GetError> {
         let (mut entries, mut leaving, mut arrived) = (Vec::new(), Vec::new(), Vec::new());
         for Listed { key, item } in page {
-            let Some(shard_key) = self.prefix.shard_key(&key) else { continue };
+            let Some(shard_key) = self.prefix.placed(&key, map.places_actors) else { continue };
             let place = map.layout.place(shard_key);
             match map.source(shard_key) {
                 Some(source) if source == shard => leaving.push(key),
@@ -141,9 +170,11 @@ impl Sharded {
         shard: &str,
         select: impl Fn(Vec<Listed>) -> F,
     ) -> Result<Option<String>, GetError> {
+        let has_actors =
+            self.is_for_actors || self.known_map().is_some_and(|map| map.places_actors);
         let mut walk = self.store(shard)?.walk(&self.prefix.0);
         while let Some(mut page) = self.in_time(TIMEOUT, shard, walk.next()).await? {
-            page.retain(|it| self.prefix.shard_key(&it.key).is_some());
+            page.retain(|it| self.prefix.placed(&it.key, has_actors).is_some());
             if let Some(found) = select(page).await? {
                 return Ok(Some(found));
             }

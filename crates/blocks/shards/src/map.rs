@@ -29,6 +29,9 @@ pub(crate) struct Map {
     /// When inbox ids were last copied here from a store without shards.
     #[serde(default)]
     pub(crate) ids_copied_at_ms: u64,
+    /// Whether the keys of actors are where the layout has them, and move with it; see `actors.rs`.
+    #[serde(default)]
+    pub(crate) places_actors: bool,
     /// The first one decides the next map.
     pub(crate) shards: Vec<Shard>,
     pub(crate) layout: Layout,

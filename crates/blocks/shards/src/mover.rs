@@ -95,6 +95,7 @@ impl Sharded {
             return Ok(true);
         }
         let (shards, next) = match &map.phase {
+            Phase::Settled if self.awaits_actors(map) => return self.gather_actors(map).await,
             Phase::Joining | Phase::Settled => return Ok(false),
             // A failover may take copies back. Two maps later, a shard is refused unless it has the one that it got after them. So
             // what a second pass then finds is there for good.
@@ -207,8 +208,10 @@ impl Run<'_> {
     async fn copy(&self, source: &str, entries: Vec<Listed>) -> Result<Option<u64>, GetError> {
         let (Self { store, map, .. }, mut groups) = (self, BTreeMap::<&str, Vec<String>>::new());
         for Listed { key, .. } in entries {
-            if let Some(shard_key) =
-                store.prefix.shard_key(&key).filter(|it| map.source(it) == Some(source))
+            if let Some(shard_key) = store
+                .prefix
+                .placed(&key, map.places_actors)
+                .filter(|it| map.source(it) == Some(source))
             {
                 groups.entry(&map.layout.place(shard_key).shard).or_default().push(key);
             }
@@ -230,7 +233,7 @@ impl Run<'_> {
             !store.may_be_foreign(it)
                 && store
                     .prefix
-                    .shard_key(&it.key)
+                    .placed(&it.key, map.places_actors)
                     .is_some_and(|key| map.layout.place(key).shard != shard)
         };
         let changes: Vec<_> = entries

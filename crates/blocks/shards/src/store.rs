@@ -9,10 +9,13 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
     ANSWER_BYTES_MAX, AnyStore, ApplyError, Capabilities, Capability, Change, ExternalStore,
-    GetError, Item, Listing, OPERATIONS_MAX, Refusal, Set, StoredKey,
+    GetError, Item, Listing, OPERATIONS_MAX, Refusal, Set, Shards, StoredKey,
 };
 use outrigger_work::planted::Bug;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// How long the inbox ids of a store that has become the first shard, or was copied here, are looked up under their keys of that time.
 const OLD_IDS_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
@@ -40,19 +43,26 @@ impl Sharded {
 
     /// The shard key of a stored key that has been [checked](Sharded::checked).
     pub(crate) fn shard_key<'a>(&self, stored: &'a str) -> &'a str {
-        self.prefix.shard_key(stored).unwrap_or_default()
+        self.prefix.placed(stored, true).unwrap_or_default()
     }
 
     /// The stored form of a key of the app.
     fn checked(&self, key: &str) -> Result<String, GetError> {
         let stored = self.prefix.stored(key);
         let foreign = || {
-            Refusal::unsupported(format!(
-                "the key {key:?} is not one of the app that the shards belong to"
-            ))
+            Refusal::unsupported(match self.prefix.actor(key) {
+                Some(_) => format!(
+                    "the key {key:?} is one of an actor, but the store {}",
+                    Capability::ActorKeys
+                ),
+                None => format!("the key {key:?} is not one of the app that the shards belong to"),
+            })
         };
         self.recent.note(
-            self.prefix.shard_key(&stored).ok_or_else(foreign).map_err(GetError::Refused)?,
+            self.prefix
+                .placed(&stored, self.is_for_actors)
+                .ok_or_else(foreign)
+                .map_err(GetError::Refused)?,
             &*self.world,
         );
         Ok(stored)
@@ -62,6 +72,7 @@ impl Sharded {
     pub(crate) async fn read(&self, keys: &[String]) -> Result<Vec<Option<Item>>, GetError> {
         'attempt: loop {
             let map = &self.map().await?;
+            self.check_actors_placed(map, keys.iter().map(String::as_str))?;
             if let [key] = keys {
                 match self.read_at(map, &map.layout.place(self.shard_key(key)).shard, keys).await? {
                     Some(found) => return Ok(found),
@@ -168,6 +179,8 @@ impl Sharded {
         while !changes.is_empty() {
             let map =
                 &self.map().await.map_err(|error| failed(error.before_write(), has_effect))?;
+            self.check_actors_placed(map, changes.iter().map(Change::key))
+                .map_err(|error| failed(error.before_write(), has_effect))?;
             if let Some(id) =
                 changes.iter().map(Change::key).find(|it| is_atomic && self.old_key(it).is_some())
                 && self.old_id(id).await.map_err(GetError::before_write)?.is_some()
@@ -398,7 +411,7 @@ impl ExternalStore for Sharded {
         after: Option<&'a str>,
         limit: usize,
     ) -> BoxFuture<'a, Result<Listing, GetError>> {
-        Box::pin(self.list_page(prefix, after, limit))
+        Box::pin(self.list_page(const { &BTreeSet::new() }, prefix, after, limit))
     }
 
     fn beside(&self, key: String, sibling: &str) -> String {
@@ -438,9 +451,19 @@ impl ExternalStore for Sharded {
         Some(self.settings.stores.iter().map(|(.., store)| store.clone()).collect())
     }
 
+    fn shards(&self) -> Option<&dyn Shards> {
+        Some(self)
+    }
+
     fn shard_of(&self, key: &str) -> Option<String> {
         let stored = self.prefix.stored(key);
-        Some(self.known_map()?.layout.place(self.prefix.shard_key(&stored)?).shard.clone())
+        Some(
+            self.known_map()?
+                .layout
+                .place(self.prefix.placed(&stored, self.is_for_actors)?)
+                .shard
+                .clone(),
+        )
     }
 
     fn key_prefix(&self) -> &str {
@@ -448,7 +471,11 @@ impl ExternalStore for Sharded {
     }
 
     fn provides(&self) -> Capabilities {
-        Self::CAPABILITIES.without(Capability::ActorKeys)
+        if self.is_for_actors {
+            Self::CAPABILITIES
+        } else {
+            Self::CAPABILITIES.without(Capability::ActorKeys)
+        }
     }
 
     fn capabilities(&self) -> &'static [&'static str] {

@@ -48,7 +48,9 @@ impl Sharded {
             loop {
                 let page = self.page(shard, &self.prefix.0, after.as_deref()).await?;
                 for entry in &page.entries {
-                    let Some(shard_key) = self.prefix.shard_key(&entry.key) else { continue };
+                    let Some(shard_key) = self.prefix.placed(&entry.key, map.places_actors) else {
+                        continue;
+                    };
                     let (bytes, rank) = (
                         entry.key.len() + entry.item.data.len(),
                         self.world.random().trailing_zeros(),

@@ -7,10 +7,10 @@ use crate::api::{
     pending::Marks,
 };
 use outrigger_command::failure::Failure;
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Space;
 use outrigger_server::{
-    Block, Components, Description, FromStore, Host, Queue,
+    Block, Components, Description, FromStore, Host, Leftover, Queue,
     factory::{Assembly, Factory},
     metrics::Sample,
     problems::{Apps, ListedProblem},
@@ -40,7 +40,7 @@ impl Block for StateBlock {
     }
 
     fn assembled(&self, assembly: &mut Assembly<'_>) -> Result<(), Failure> {
-        factory::assembled(assembly)
+        factory::actor_store::place(assembly)
     }
 
     fn open(&self, host: &Host, space: &Space) {
@@ -51,8 +51,21 @@ impl Block for StateBlock {
         api::queues::abandoned(old, new)
     }
 
+    fn leftovers<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        components: &'a Components,
+        deadline: Deadline,
+    ) -> FromStore<'a, Leftover> {
+        Box::pin(api::leftovers::find(space(host), host, components, deadline))
+    }
+
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
-        cached::start_all(host, &host.components.load());
+        let components = host.components.load();
+        cached::start_all(host, &components);
+        if let Some(space) = space(host) {
+            api::queues::publishers(&components).for_each(|(_, it)| it.register_in(space));
+        }
         Box::pin(async {})
     }
 

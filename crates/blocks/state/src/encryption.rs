@@ -78,7 +78,7 @@ impl EncryptionKey {
         Some(Self { name: name.into(), cipher: Arc::new(cipher) })
     }
 
-    fn encrypt(&self, plain: &[u8]) -> Option<Bytes> {
+    pub(crate) fn encrypt(&self, plain: &[u8]) -> Option<Bytes> {
         // Not from the `World`, whose numbers can be predicted and, under a seed, repeat.
         let mut nonce = [0; NONCE_LEN];
         aws_lc_rs::rand::fill(&mut nonce).ok()?;
@@ -145,7 +145,15 @@ impl Encryption {
         if !self.is_encrypted(&item.data, item.content_type.as_deref()) {
             return Ok(item);
         }
-        let (sealed, name) = parse(&item.data).ok_or(EncryptionError::Damaged)?;
+        let data = self.decrypt_bytes(&item.data)?;
+        let content_type = item.content_type.as_deref().map(|it| it.trim_start_matches(MARK));
+        let content_type = content_type.filter(|it| !it.is_empty()).map(str::to_owned);
+        Ok(Item { data, content_type, ..item })
+    }
+
+    /// Decrypts what is known to be encrypted.
+    pub(crate) fn decrypt_bytes(&self, stored: &[u8]) -> Result<Bytes, EncryptionError> {
+        let (sealed, name) = parse(stored).ok_or(EncryptionError::Damaged)?;
         // The tag says which key is right. Two keys can have one name, as two fields of one secret do.
         let named = || self.keys().filter(|key| *key.name == *name);
         let others = self.keys().filter(|key| *key.name != *name);
@@ -155,9 +163,7 @@ impl Encryption {
                 None => EncryptionError::MissingKey(name.to_owned()),
             });
         };
-        let content_type = item.content_type.as_deref().map(|it| it.trim_start_matches(MARK));
-        let content_type = content_type.filter(|it| !it.is_empty()).map(str::to_owned);
-        Ok(Item { data, content_type, ..item })
+        Ok(data)
     }
 
     /// Whether `item` is stored as a write would store it: encrypted with the primary key, or without one unencrypted.

@@ -2,7 +2,10 @@
 
 use crate::{AnyStore, ApplyError, Capabilities, Change, GetError, Guarded, Item, Listed, Listing};
 use outrigger_kernel::{BoxFuture, Deadline};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The header that tells what a client has read and written, so that another site can wait for that.
 pub const CONTEXT: &str = "outrigger-context";
@@ -148,6 +151,11 @@ pub trait ExternalStore: Send + Sync + 'static {
         Box::pin(async { Ok(None) })
     }
 
+    /// Its shards, if it has any.
+    fn shards(&self) -> Option<&dyn Shards> {
+        None
+    }
+
     /// The name of the shard that has `key`, if the store has shards and has read their map.
     fn shard_of(&self, _key: &str) -> Option<String> {
         None
@@ -170,4 +178,22 @@ pub trait ExternalStore: Send + Sync + 'static {
 
     /// Its capabilities, as the metadata API names them, such as `ETAG` and `TRANSACTIONAL`.
     fn capabilities(&self) -> &'static [&'static str];
+}
+
+/// What a user of a sharded store needs to go on while some shards are lost.
+pub trait Shards: Send + Sync {
+    /// The names of the shards that do not answer now.
+    fn unreachable(&self) -> BoxFuture<'_, BTreeSet<String>>;
+
+    /// As [`ExternalStore::list`], without the keys of the `lost` shards.
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    fn list_without<'a>(
+        &'a self,
+        lost: &'a BTreeSet<String>,
+        prefix: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Listing, GetError>>;
 }

@@ -81,6 +81,23 @@ impl<'a> StoredKey<'a> {
         })
     }
 
+    /// What all keys of one actor have in common, if `text` is a key of an actor of the app with this `prefix`: `TYPE||ID`, as far as
+    /// those have no `||` themselves.
+    #[must_use]
+    pub fn actor_under(prefix: &str, text: &'a str) -> Option<&'a str> {
+        if prefix.is_empty() || Self::parse_under(prefix, text).is_some() {
+            return None;
+        }
+        let rest = text.strip_prefix(prefix)?;
+        let (actor_type, after_type) = rest.split_once(KEY_SEPARATOR)?;
+        let (id, _) = after_type.split_once(KEY_SEPARATOR)?;
+        // Some keys of an actor with the id `counter` look like parts of the counter `TYPE`, and all must stay together.
+        if rest[actor_type.len()..].starts_with(COUNTER) {
+            return Some(actor_type);
+        }
+        Some(&rest[..actor_type.len() + KEY_SEPARATOR.len() + id.len()])
+    }
+
     /// Whether a sharded store keeps it for itself, rather than for an app.
     #[must_use]
     pub fn is_of_shards(self) -> bool {

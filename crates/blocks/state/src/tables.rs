@@ -10,6 +10,7 @@
 //! | `0x0105` | app, cache | [`Sum`]: how many writes it has taken |
 //! | `0x0106` | app, cache | [`Flushed`]: the result of the last flush |
 //! | `0x0107` | app, cache | [`Flushing`]: a write to the store may be on its way |
+//! | `0x0108` | app, component, place | [`OpenOutbox`]: an external store may have events of that outbox; expires |
 //!
 //! The key comes last and without a terminator, so every string prefix of a key is a byte prefix of its stored form:
 //! listing by prefix reads one range.
@@ -32,6 +33,7 @@ pub(crate) const PENDING: Table<(String, String, Tail), PendingWrite> = Table::n
 pub(crate) const WRITTEN: Table<(String, String), Sum> = Table::new(0x0105);
 pub(crate) const FLUSHED: Table<(String, String), Flushed> = Table::new(0x0106);
 pub(crate) const FLUSHING: Table<(String, String), Flushing> = Table::new(0x0107);
+pub(crate) const OPEN_OUTBOXES: Table<(String, String, String), OpenOutbox> = Table::new(0x0108);
 
 /// A counter of the key space, which `Write::Add` changes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -88,6 +90,9 @@ pub(crate) struct Flushed {
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Flushing {}
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct OpenOutbox {}
 
 /// The saga instance for which a key is pending.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -42,6 +42,11 @@ const STATE: &[MetadataKey] = &[
         "whether a component without a primary key may write to an encrypted store",
     ),
     used("outboxPublishPubsub outboxPublishTopic", "where transactions publish their events"),
+    embedded(
+        "encryptOutbox",
+        "whether events are encrypted while they wait for another system's broker",
+    ),
+    used("adopts", "the former component whose outbox events or pending writes it passes on"),
     embedded("durability", "`flush` (the default) or `relaxed`"),
     used("actorStateStore", "whether actors keep their state here, and not in `statestore`"),
     no_effect(
@@ -59,6 +64,7 @@ const PUBSUB: &[MetadataKey] = &[
     used("publishingScopes subscriptionScopes", "which app may use which topics"),
     used("allowedTopics protectedTopics", "the only topics there are, and those that need a scope"),
     used("maxInFlight", "how many events of a subscription the app handles at a time"),
+    used("adopts", "the former broker whose delayed events it publishes"),
     used("deduplicationWindow", "how long message ids are remembered"),
     embedded(
         "keepHandled keepHandledCount keepHandledSize",

@@ -23,7 +23,7 @@ pub(super) const TABLES: &[Table] = &[
                 "with `back`, how many writes may wait for the store; 1,000,000 by default",
             ),
             refused(
-                "keyPrefix ttlInSeconds primaryEncryptionKey secondaryEncryptionKey allowUnencrypted outboxPublishPubsub outboxPublishTopic durability",
+                "keyPrefix ttlInSeconds primaryEncryptionKey secondaryEncryptionKey allowUnencrypted outboxPublishPubsub outboxPublishTopic encryptOutbox durability",
                 "a cache has these settings of its store, so write them there",
             ),
         ],

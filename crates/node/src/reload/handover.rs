@@ -1,6 +1,6 @@
 //! What a reload makes sure of before it gives up components: that their successors work, and that no acknowledged work stays behind.
 
-use crate::{blocks::BLOCKS, components::Fingerprint, resources::Loaded};
+use crate::{blocks::BLOCKS, components::Fingerprint, leftovers::is_revoked, resources::Loaded};
 use futures_util::future::{join_all, try_join_all};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::{Deadline, Wall, World, within};
@@ -40,13 +40,9 @@ pub(super) async fn prepare(
     try_join_all(trials).await?;
 
     let queues = Vec::from_iter(BLOCKS.iter().flat_map(|block| block.abandoned_queues(old, new)));
-    // A component that is still in the files has been taken from this app, which must not wait for anything.
-    let is_revoked = |name: &str| {
-        !new.registered.iter().any(|it| it.name == name)
-            && loaded.component_names(false).any(|it| it == name)
-    };
-    let awaited =
-        queues.iter().filter(|queue| queue.is_ordered() && !is_revoked(queue.component()));
+    let awaited = queues
+        .iter()
+        .filter(|queue| queue.is_ordered() && !is_revoked(queue.component(), new, loaded));
     let drains = Vec::from_iter(awaited.map(|queue| drain(world, &**queue)));
     try_join_all(drains).await?;
     Ok(queues)

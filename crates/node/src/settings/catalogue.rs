@@ -367,6 +367,7 @@ pub static CATALOGUE: &[Setting] = &[
     switch("resources.strict", "strict-resources")
         .default("false")
         .help("Refuse a start or a reload for every warning about the files and the tokens."),
+    switch("resources.allow-leftovers", "allow-leftovers").default("false").help("Start although work waits for a component that is gone."),
     switch("reload.enabled", "hot-reload")
         .default("true")
         .help("Follow changes of resource files without a restart."),

@@ -30,6 +30,8 @@ pub struct NodeSettings {
     pub paths_as_labels: bool,
     /// Whether a warning about the files refuses a start or a reload.
     pub(crate) strictness: Strictness,
+    /// Whether to start although work waits for a component that is gone.
+    pub(crate) allows_leftovers: bool,
     /// Whether to follow changes of resource files.
     pub reload: bool,
     /// Time between full comparisons of resources.
@@ -354,6 +356,7 @@ impl NodeSettings {
             default_components: true,
             paths_as_labels: false,
             strictness: Strictness::of(layers),
+            allows_leftovers: layers.switch("resources.allow-leftovers"),
             reload: layers.switch("reload.enabled"),
             reload_interval: layers.duration("reload.interval").unwrap_or_default().max(second),
             grace: layers.duration("shutdown.grace").unwrap_or_default(),

@@ -11,6 +11,7 @@ pub mod factory;
 mod grpc;
 pub mod http;
 mod keyed;
+pub(crate) mod leftovers;
 pub mod messages;
 mod metadata;
 mod observed;

@@ -452,10 +452,10 @@ impl<'a> Topic<'a> {
     ) -> BoxFuture<'f, Result<Vec<Write>, Fault>> {
         Box::pin(async move {
             let planned = match (&self.component.broker, relay, space) {
+                (_, Some(relay), Some(space)) if relay.is_in(space) => relay.plan(messages).await,
                 (AnyBroker::Embedded(broker), _, Some(space)) if broker.is_in(space) => {
                     broker.plan(&self.name, messages).await
                 }
-                (_, Some(relay), Some(space)) if relay.is_in(space) => relay.plan(messages).await,
                 _ => {
                     let error = "its topics are not in the same store as the state, and no relay to them is available yet";
                     return Err(self.failed(&error));

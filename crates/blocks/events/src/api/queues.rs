@@ -1,6 +1,6 @@
 //! The delayed events of a broker, as a [`Queue`] that a reload must not leave behind.
 
-use super::PubsubComponent;
+use super::{PubsubComponent, leftovers::is_adopted};
 use crate::AnyBroker;
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_server::{Components, Queue};
@@ -16,6 +16,7 @@ pub(crate) fn abandoned(old: &Components, new: &Components) -> Vec<Box<dyn Queue
         _ => false,
     };
     let left = old.of::<PubsubComponent>().values().filter(|it| !is_taken_over(it));
+    let left = left.filter(|it| !it.broker.delayed().is_some_and(|own| is_adopted(new, &own.name)));
     left.map(|it| Box::new(DelayedEvents(Arc::clone(it))) as _).collect()
 }
 
@@ -35,14 +36,10 @@ impl Queue for DelayedEvents {
     }
 
     fn remedy(&self) -> &'static str {
-        "keep the old component beside the new one until they are due"
+        "give its successor the entry adopts, as `outrigger doctor` says"
     }
 
     fn has_work_from(&self, _: Wall) -> BoxFuture<'_, Option<bool>> {
-        let delayed = match &self.0.broker {
-            AnyBroker::Embedded(broker) => Some(&broker.shared.delayed),
-            external => external.outgoing().map(|outgoing| &outgoing.delayed),
-        };
-        Box::pin(async move { delayed?.has_messages().await.ok() })
+        Box::pin(async move { self.0.broker.delayed()?.has_messages().await.ok() })
     }
 }

@@ -13,11 +13,13 @@
 //! The outbox table of a PostgreSQL binding is the user's own: it is an input binding, whose refused rows stay there to be edited.
 
 mod batches;
+mod cipher;
 mod outbox;
 mod outgoing;
 mod refusals;
 
 pub use batches::forward;
+pub use cipher::{Cipher, CipherError};
 pub(crate) use outbox::OUTBOX;
 pub use outbox::Relay;
 pub(crate) use outgoing::Outgoing;

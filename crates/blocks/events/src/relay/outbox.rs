@@ -13,18 +13,21 @@
 //! Each app has a topic of ours, its *queue*, for each topic that it has published to. The name of the queue is stored.
 //! For the first app it is that of the other topic, where releases without stored names have left their messages.
 
+use super::cipher::{self, Cipher};
 use crate::{
     AnyBroker, Batch, Broker, Consumer, Delivery, IllegalName, NewMessage, PublishError,
     StoreError, StoredIn, SubscribeError, SubscribeOptions, Verdict,
+    later::Delayed,
     publish::check_name,
     survey,
     tables::{RELAY_QUEUES, RelayQueue},
 };
 use futures_util::future::join_all;
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, Wall, within};
-use outrigger_keyspace::{Direction, Level, Space, TransactError, Tx, Write};
+use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_resilience::Backoff;
-use outrigger_work::{RETRY_DELAY, until_done};
+use outrigger_server::{Waits, storage_name};
+use outrigger_work::{RETRY_DELAY, Row, Scan, until_done};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -66,6 +69,7 @@ pub struct Relay {
     topic: String,
     /// The queue of `topic`, once the store has told it.
     queue: watch::Receiver<Option<String>>,
+    cipher: Option<Arc<dyn Cipher>>,
     /// They hold the subscriptions to the queues.
     tasks: Vec<TaskHandle>,
 }
@@ -120,7 +124,7 @@ impl Relay {
     /// The name of the broker in which the events of a state `store` wait.
     #[must_use]
     pub fn broker_name(namespace: &str, store: &str) -> String {
-        format!("{OUTBOX}{}", outrigger_server::storage_name(namespace, store))
+        format!("{OUTBOX}{}", storage_name(namespace, store))
     }
 
     /// Starts forwarding the messages that `app` hands over in `broker` to `topic` of `to`. Those that it has handed over
@@ -133,7 +137,21 @@ impl Relay {
         (app, topic): (&str, &str),
         to: AnyBroker,
     ) -> Result<Self, IllegalName> {
+        Self::start_with_cipher(broker, (app, topic), to, None)
+    }
+
+    /// The same, with a `cipher` for the messages while they wait.
+    ///
+    /// # Errors
+    /// When `topic` is not a valid name.
+    pub fn start_with_cipher(
+        broker: Arc<Broker>,
+        (app, topic): (&str, &str),
+        to: AnyBroker,
+        cipher: Option<Arc<dyn Cipher>>,
+    ) -> Result<Self, IllegalName> {
         check_name("topic", topic)?;
+        let keys = cipher.clone();
         let (here, app, own) = (Arc::clone(&broker), app.to_owned(), topic.to_owned());
         let owner = app.clone();
         let (known, queue) = watch::channel(None);
@@ -141,12 +159,15 @@ impl Relay {
             let world = here.shared.space.world();
             let queues = until_done(&**world, WHAT, || queues(&here, (&app, &own))).await;
             known.send_replace(queues.get(&own).cloned());
-            let forwarder = |topic: &str| Forwarder::new(to.clone(), topic, None);
+            let forwarder = |topic: &str| Forwarder {
+                cipher: keys.clone(),
+                ..Forwarder::new(to.clone(), topic, None)
+            };
             join_all(queues.iter().map(|(topic, queue)| relay(&here, queue, forwarder(topic))))
                 .await;
         };
         let tasks = vec![broker.shared.space.world().spawn(WHAT, Box::pin(relaying))];
-        Ok(Self { broker, app: owner, topic: topic.to_owned(), queue, tasks })
+        Ok(Self { broker, app: owner, topic: topic.to_owned(), queue, cipher, tasks })
     }
 
     /// Also forwards the messages in `broker`, that of the default namespace, which may be of any namespace. This ends
@@ -170,12 +191,54 @@ impl Relay {
         let snapshot = self.broker.space().snapshot(Level::Linearizable).await?;
         for group in survey::groups(&*snapshot, Some(self.broker.name())).await? {
             if own.values().any(|queue| *queue == group.topic)
-                && group.has_event_from(&*snapshot, time).await?
+                && group.oldest_event(&*snapshot).await?.is_some_and(|oldest| oldest <= time)
             {
                 return Ok(true);
             }
         }
         Ok(self.broker.shared.delayed.has_messages().await?)
+    }
+
+    /// The [name of the broker](Relay::broker_name) in which its messages wait.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.broker.name()
+    }
+
+    /// Whether it forwards the same messages as `other`, if both are of one app.
+    #[must_use]
+    pub fn shares_queues(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.broker, &other.broker)
+    }
+
+    /// The names of the state stores whose relays have messages of an app in `space`, whether or not they run.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn waiting(
+        space: &Space,
+        namespace: &str,
+        app: &str,
+    ) -> Result<BTreeMap<String, Waits>, StoreFault> {
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        let start = Self::broker_name(namespace, "");
+        let mut queues = Scan::new(&*snapshot, &RELAY_QUEUES, RELAY_QUEUES.range(&()));
+        let mut found = BTreeMap::new();
+        while let Some(Row { key: (broker, _, owner), value: queue, .. }) = queues.next().await? {
+            let Some(store) = broker.strip_prefix(&start) else { continue };
+            if owner != app || store.contains('/') {
+                continue;
+            }
+            let groups = survey::groups(&*snapshot, Some(&broker)).await?;
+            if let Some(group) = groups.iter().find(|group| group.topic == queue.topic)
+                && let Some(oldest) = group.oldest_event(&*snapshot).await?
+            {
+                found.insert(store.to_owned(), Waits::Since(oldest));
+            } else if Delayed::new(space.clone(), &broker).has_messages().await? {
+                found.entry(store.to_owned()).or_insert(Waits::Delayed);
+            }
+        }
+        Ok(found)
     }
 
     /// Whether [`Relay::plan`] can be part of a commit in `space`.
@@ -190,6 +253,9 @@ impl Relay {
     /// See [`PublishError`].
     pub async fn plan(&self, mut messages: Vec<NewMessage>) -> Result<Vec<Write>, PublishError> {
         for message in &mut messages {
+            if let Some(cipher) = &self.cipher {
+                cipher::encrypt(&**cipher, message)?;
+            }
             let key = std::mem::replace(&mut message.key, IN_ORDER.to_owned());
             message.metadata.insert(SCOPED.to_owned(), String::new());
             if !key.is_empty() {
@@ -220,6 +286,7 @@ impl fmt::Debug for Relay {
 struct Forwarder {
     to: AnyBroker,
     topic: String,
+    cipher: Option<Arc<dyn Cipher>>,
     /// Whether the last publish failed; an outage is logged once.
     is_failing: AtomicBool,
     /// Ends the subscription, if that is to the broker of another namespace.
@@ -228,7 +295,13 @@ struct Forwarder {
 
 impl Forwarder {
     fn new(to: AnyBroker, topic: &str, guest: Option<CancellationToken>) -> Self {
-        Self { to, topic: topic.to_owned(), is_failing: AtomicBool::new(false), guest }
+        Self {
+            to,
+            topic: topic.to_owned(),
+            cipher: None,
+            is_failing: AtomicBool::new(false),
+            guest,
+        }
     }
 
     /// Relays `messages`. One that the broker refuses is moved to the queue of its key in `outgoing.rs`, as are the later ones of
@@ -278,8 +351,19 @@ impl Consumer for Forwarder {
                 metadata: delivery.metadata,
                 ..NewMessage::default()
             };
-            let messages: Vec<_> = batch.into_iter().map(message).collect();
-            let results = self.publish(&messages).await;
+            let mut messages: Vec<_> = batch.into_iter().map(message).collect();
+            let decrypted = messages
+                .iter_mut()
+                .try_for_each(|one| cipher::decrypt(self.cipher.as_deref(), one));
+            let results = match decrypted {
+                Ok(()) => self.publish(&messages).await,
+                Err(error) => {
+                    vec![
+                        Err(PublishError::Unavailable(format!("an event cannot be read: {error}")));
+                        count
+                    ]
+                }
+            };
             let error = results.iter().find_map(|result| result.as_ref().err());
             let was_failing = self.is_failing.swap(error.is_some(), Ordering::Relaxed);
             if let Some(error) = error.filter(|_| !was_failing) {

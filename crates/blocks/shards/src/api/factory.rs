@@ -6,7 +6,10 @@ use outrigger_resources::{Component, Issue, Settings};
 use outrigger_server::factory::{Assembly, Backend, Spec, items};
 use outrigger_state::{
     AnyStore, Encryption, KeyPrefix, Store,
-    api::{StateComponent, factory::StoreType},
+    api::{
+        StateComponent,
+        factory::{StoreType, actor_store},
+    },
 };
 use std::sync::Arc;
 
@@ -147,8 +150,14 @@ impl StoreType for ShardedType {
             Ok(AnyStore::Embedded(store)) if stores[0].0 != former => Some((former, store)),
             _ => None,
         };
-        let store = Sharded::new(
+        // A move takes only the keys under the prefix. Those that actors have in any of the stores must be among them.
+        let is_for_actors = actor_store::is_chosen(assembly.declared, name)
+            && stores
+                .iter()
+                .all(|(.., it)| it.scope_prefix(assembly.namespace, assembly.app_id) == prefix);
+        let store = Sharded::open(
             ShardSettings { prefix, stores, strategy, pins, former },
+            is_for_actors,
             assembly.world(),
         );
         assembly.built.insert(name.to_owned(), Arc::new(ShardedComponent::new(Arc::clone(&store))));

@@ -10,6 +10,7 @@ mod fences;
 mod grpc;
 pub mod http;
 mod inbox;
+pub(crate) mod leftovers;
 pub mod messages;
 mod metadata;
 mod operation;

@@ -1,7 +1,8 @@
 //! The events of an outbox and the pending writes of a cache, as [`Queue`]s that a reload must not leave behind.
 
-use super::{CachedComponent, StateComponent};
-use crate::{AnyStore, tables::PENDING};
+use super::{CachedComponent, OutboxPublisher, StateComponent};
+use crate::{CacheSettings, tables::PENDING};
+use outrigger_events::Relay;
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Level, Space};
 use outrigger_server::{Components, Queue};
@@ -10,50 +11,69 @@ use std::{mem::discriminant, sync::Arc};
 
 pub(crate) fn abandoned(old: &Components, new: &Components) -> Vec<Box<dyn Queue>> {
     let mut queues = Vec::<Box<dyn Queue>>::new();
-    for (name, store) in old.of::<StateComponent>() {
-        let successor = new.of::<StateComponent>().get(name);
-        let is_taken_over =
-            successor.is_some_and(|it| stores_events(it) && may_be_same(&it.store, &store.store));
-        if stores_events(store) && !is_taken_over {
-            queues.push(Box::new(OutboxEvents(Arc::clone(store))));
+    for store in old.of::<StateComponent>().values() {
+        let Some(outbox) = &store.outbox else { continue };
+        if outbox
+            .relay
+            .as_ref()
+            .is_some_and(|old| !relays(new).any(|(_, it)| it.shares_queues(old)))
+        {
+            queues.push(Box::new(OutboxEvents(Arc::clone(store), Carrier::Relay)));
+        }
+        if outbox
+            .publisher
+            .as_ref()
+            .is_some_and(|old| !publishers(new).any(|(_, it)| it.shares_records(old)))
+        {
+            queues.push(Box::new(OutboxEvents(Arc::clone(store), Carrier::Publisher)));
         }
     }
     for (name, cache) in old.of::<CachedComponent>() {
+        let CacheSettings { owner, store: old_store, .. } = cache.settings();
         // The address is no part of it: a server that has moved must get the writes that have waited for it.
         let destination = |all: &Components| {
-            let store = all
-                .of::<StateComponent>()
-                .get(&all.of::<CachedComponent>().get(name)?.settings().store)?;
+            let (_, cache) = caches(all).find(|(_, it)| it.owner == *owner)?;
+            let store = all.of::<StateComponent>().get(&cache.store)?;
             Some((Arc::clone(&store.name), discriminant(&store.store), store.prefix.clone()))
         };
         if destination(old) != destination(new) {
             queues.push(Box::new(PendingWrites {
+                component: name.clone(),
                 space: cache.space.clone(),
-                owner: cache.settings().owner.clone(),
+                owner: owner.clone(),
                 new_store: destination(new)
                     .map(|(store, ..)| store)
-                    .filter(|it| **it != cache.settings().store),
+                    .filter(|it| **it != *old_store),
             }));
         }
     }
     queues
 }
 
-/// Whether the events of its transactions wait in the store before they reach their topic.
-fn stores_events(store: &StateComponent) -> bool {
-    store.outbox.as_ref().is_some_and(|it| it.relay.is_some() || it.publisher.is_some())
+/// The relays of all outboxes, with the names of their components.
+pub(super) fn relays(all: &Components) -> impl Iterator<Item = (&String, &Relay)> {
+    let stores = all.of::<StateComponent>().iter();
+    stores.filter_map(|(name, it)| Some((name, it.outbox.as_ref()?.relay.as_ref()?)))
 }
 
-fn may_be_same(one: &AnyStore, other: &AnyStore) -> bool {
-    match (one, other) {
-        (AnyStore::External(one), AnyStore::External(other)) => {
-            one.location() == other.location() && one.key_prefix() == other.key_prefix()
-        }
-        _ => one.is_same_place(other),
-    }
+/// The same for publishers.
+pub(crate) fn publishers(all: &Components) -> impl Iterator<Item = (&String, &OutboxPublisher)> {
+    let stores = all.of::<StateComponent>().iter();
+    stores.filter_map(|(name, it)| Some((name, it.outbox.as_ref()?.publisher.as_ref()?)))
 }
 
-struct OutboxEvents(Arc<StateComponent>);
+/// The same for caches.
+pub(super) fn caches(all: &Components) -> impl Iterator<Item = (&String, &CacheSettings)> {
+    all.of::<CachedComponent>().iter().map(|(name, it)| (name, it.settings()))
+}
+
+/// What passes the events of an outbox on.
+enum Carrier {
+    Relay,
+    Publisher,
+}
+
+struct OutboxEvents(Arc<StateComponent>, Carrier);
 
 impl Queue for OutboxEvents {
     fn component(&self) -> &str {
@@ -69,15 +89,15 @@ impl Queue for OutboxEvents {
     }
 
     fn remedy(&self) -> &'static str {
-        "let its broker take them; `outrigger doctor` tells why it does not"
+        "let its broker take them (`outrigger doctor` tells why it does not), or give its successor the entry adopts"
     }
 
     fn has_work_from(&self, time: Wall) -> BoxFuture<'_, Option<bool>> {
         Box::pin(async move {
             let outbox = self.0.outbox.as_ref()?;
-            match &outbox.relay {
-                Some(relay) => relay.has_messages_from(time).await.ok(),
-                None => outbox.publisher.as_ref()?.has_records_from(time).await.ok(),
+            match self.1 {
+                Carrier::Relay => outbox.relay.as_ref()?.has_messages_from(time).await.ok(),
+                Carrier::Publisher => outbox.publisher.as_ref()?.has_records_from(time).await.ok(),
             }
         })
     }
@@ -85,8 +105,9 @@ impl Queue for OutboxEvents {
 
 /// It does not keep its cache, which flushes once more when it is dropped.
 struct PendingWrites {
+    component: String,
     space: Space,
-    /// The app, and the name of the cache.
+    /// The app, and the name under which the writes wait.
     owner: (String, String),
     /// The other store that the cache names from now on. Writes that were made for it are not left behind.
     new_store: Option<Arc<str>>,
@@ -94,7 +115,7 @@ struct PendingWrites {
 
 impl Queue for PendingWrites {
     fn component(&self) -> &str {
-        &self.owner.1
+        &self.component
     }
 
     fn content(&self) -> &'static str {
@@ -106,7 +127,7 @@ impl Queue for PendingWrites {
     }
 
     fn remedy(&self) -> &'static str {
-        "first change only its entry writes to through, in all runtimes, and let its store take them"
+        "give a renamed cache the entry adopts; or first change only its entry writes to through, in all runtimes, and let its store take them"
     }
 
     /// Later writes count too: their flush would replace what the app writes after the reload.

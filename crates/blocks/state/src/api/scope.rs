@@ -54,10 +54,11 @@ impl<'a> Scope<'a> {
         self.0.space().is_some_and(|own| Arc::ptr_eq(own.engine(), space.engine()))
     }
 
-    /// Whether it is in a Redis or PostgreSQL where the actors of `actor_type` can have [fences](StoredKey::ActorFence).
+    /// Whether it is in shards, a Redis or a PostgreSQL where the actors of `actor_type` can have [fences](StoredKey::ActorFence).
     pub async fn takes_fences(&self, actor_type: &str) -> bool {
         let AnyStore::External(store) = self.0.store() else { return false };
-        let Some(store) = store.guarded() else { return false };
+        // Every shard takes such transactions.
+        let Some(store) = store.guarded() else { return store.shards().is_some() };
         let app = &*self.0.host().app_id;
         let unused = |number| {
             StoredKey::ActorFence { app, actor_type, id: &format!("outrigger:probe-{number}") }

@@ -2,7 +2,7 @@
 
 mod retention;
 
-use super::{PUBSUB_CAPABILITIES, PubsubComponent};
+use super::{PUBSUB_CAPABILITIES, PubsubComponent, leftovers};
 use crate::{AnyBroker, Broker, External, ExternalBroker};
 use outrigger_command::failure::Failure;
 use outrigger_resources::{
@@ -92,6 +92,7 @@ impl Factory for PubsubFactory {
             deduplication_window: window.transpose()?.unwrap_or(DEDUPLICATION_WINDOW_DEFAULT),
         };
         assembly.built.insert(name.to_owned(), Arc::new(pubsub));
+        leftovers::add_adoption(assembly, spec)?;
         Ok(owned(PUBSUB_CAPABILITIES))
     }
 }

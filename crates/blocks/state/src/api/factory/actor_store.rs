@@ -72,7 +72,7 @@ fn meant<'a>(components: &[&'a Component]) -> Option<&'a Component> {
 }
 
 /// Settles which store it is, and checks its capabilities. All components have been built.
-pub(super) fn place(assembly: &mut Assembly<'_>) -> Result<(), Failure> {
+pub(crate) fn place(assembly: &mut Assembly<'_>) -> Result<(), Failure> {
     let Some(meant) = meant(assembly.declared) else { return Ok(()) };
     pass_cache_by(assembly, meant)?;
     // Without the mark, the app may have no actors.

@@ -1,5 +1,6 @@
 //! Builds a component of the type `state.cached`.
 
+use super::adoption;
 use crate::{
     CacheSettings, Capability,
     api::{CachedComponent, StateComponent},
@@ -45,7 +46,9 @@ impl Factory for CacheFactory {
             let why = "a cache would hide the writes, the siblings and the context of other sites, and a replicated store answers from its own site anyway";
             return Err(settings.unusable("store", why).into());
         }
-        let cache = read_settings(settings, store, (assembly.storage_name(), name.to_owned()))?;
+        // It goes on with the pending writes of the former name, so that reads see them and no flush replaces a newer write.
+        let queue = adoption::read(assembly, spec)?.map_or_else(|| name.to_owned(), |it| it.name);
+        let cache = read_settings(settings, store, (assembly.storage_name(), queue))?;
         let writes_back = cache.writes_back;
         warn_of_cache(assembly, name, store, writes_back);
         assembly.built.insert(

@@ -2,6 +2,7 @@
 //! outbox and policy around it.
 
 pub mod actor_store;
+mod adoption;
 mod cached;
 mod dapr_data;
 mod encryption;
@@ -152,11 +153,6 @@ fn verify<'a>(
         let allows_unencrypted = settings.switch(encryption::ALLOW_UNENCRYPTED)? == Some(true);
         encryption::guard(assembly, component, allows_unencrypted).await
     })
-}
-
-/// Checks that the stores of an app fit together.
-pub(crate) fn assembled(assembly: &mut Assembly<'_>) -> Result<(), Failure> {
-    actor_store::place(assembly)
 }
 
 /// The capabilities that the metadata API lists.

@@ -6,20 +6,26 @@
 //! | embedded | in another one, or in another system | a [`Relay`] in the state's store |
 //! | in another system | anywhere | an [`OutboxPublisher`], by a key in that system |
 
+use super::adoption;
 use crate::{
-    AnyStore, Feature,
+    AnyStore, Encryption, EncryptionError, Feature,
     api::{Outbox, OutboxPublisher, StateComponent},
 };
+use bytes::Bytes;
 use outrigger_command::failure::Failure;
 use outrigger_events::{
-    AnyBroker, Relay,
+    AnyBroker, Cipher, CipherError, Relay,
     api::{PubsubComponent, factory::Brokers},
 };
-use outrigger_server::factory::{Assembly, Spec, unusable};
+use outrigger_server::{
+    Adopts,
+    factory::{Assembly, Backend, Spec, unusable},
+};
 use std::sync::Arc;
 
-const PUBSUB: &str = "outboxPublishPubsub";
-const TOPIC: &str = "outboxPublishTopic";
+pub(super) const PUBSUB: &str = "outboxPublishPubsub";
+pub(super) const TOPIC: &str = "outboxPublishTopic";
+const ENCRYPT: &str = "encryptOutbox";
 
 /// Starts the outbox of `state`, if its settings name a broker and a topic.
 pub(super) fn start(
@@ -29,8 +35,15 @@ pub(super) fn start(
 ) -> Result<Option<Outbox>, Failure> {
     let Spec { name, ref settings, .. } = *spec;
     settings.switch("outboxDiscardWhenMissingState")?;
+    let adopts = adoption::read(assembly, spec)?;
     let (pubsub, topic) = match [PUBSUB, TOPIC].map(|setting| settings.text(setting)) {
         [Some(pubsub), Some(topic)] => (pubsub, topic),
+        _ if adopts.is_some() => {
+            let why = format!(
+                "a state store adopts only the events of an outbox, and needs {PUBSUB} and {TOPIC} for them"
+            );
+            return Err(settings.unusable(Adopts::SETTING, &why).into());
+        }
         [None, None] => return Ok(None),
         [pubsub, _] => {
             let [given, missing] = if pubsub.is_some() { [PUBSUB, TOPIC] } else { [TOPIC, PUBSUB] };
@@ -49,21 +62,36 @@ pub(super) fn start(
         ));
         return Ok(Some(outbox));
     };
-    match (&state.store, found.broker.clone()) {
-        (AnyStore::Embedded(store), AnyBroker::Embedded(broker)) if broker.is_in(store.space()) => {
+    let broker = found.broker.clone();
+    // New events queue up behind adopted ones, under the former name, which keeps their order.
+    let relayed = match (&state.store, &broker, &adopts) {
+        (AnyStore::Embedded(store), AnyBroker::Embedded(to), None) if to.is_in(store.space()) => {
+            None
         }
-        (AnyStore::Embedded(_), broker) => {
-            outbox.relay = Some(relay(assembly, spec, broker, topic)?)
+        (_, _, Some(Adopts { name, is_embedded: true })) if spec.backend != Backend::Memory => {
+            Some((Backend::Engine, &**name))
         }
-        (AnyStore::External(store), broker) => {
-            outbox.publisher = Some(OutboxPublisher::start(
-                (Arc::clone(store), state.encryption.clone()),
-                (broker, topic.to_owned()),
-                (assembly.namespace, assembly.app_id, name),
-                &state.prefix,
-                assembly.world(),
-            ));
+        (AnyStore::Embedded(_), ..) => {
+            Some((spec.backend, adopts.as_ref().map_or(name, |it| &it.name)))
         }
+        (AnyStore::External(_), ..) => None,
+    };
+    if let Some(queue) = relayed {
+        let cipher = cipher(assembly, spec, state)?;
+        outbox.relay = Some(relay(assembly, spec, queue, (broker.clone(), topic), cipher)?);
+    }
+    if let AnyStore::External(store) = &state.store {
+        let queue = adopts.as_ref().filter(|it| !it.is_embedded).map_or(name, |it| &it.name);
+        outbox.publisher = Some(OutboxPublisher::start(
+            (Arc::clone(store), state.encryption.clone()),
+            (broker, topic.to_owned()),
+            (assembly.namespace, assembly.app_id, queue),
+            &state.prefix,
+            assembly.world(),
+        ));
+    }
+    if let Some(adopts) = adopts {
+        assembly.built.insert(name.to_owned(), Arc::new(adopts));
     }
     Ok(Some(outbox))
 }
@@ -84,17 +112,64 @@ fn check_capabilities(
 }
 
 fn relay(
-    assembly: &mut Assembly<'_>,
+    assembly: &Assembly<'_>,
     spec: &Spec<'_>,
-    to: AnyBroker,
-    topic: &str,
+    (backend, queue): (Backend, &str),
+    (to, topic): (AnyBroker, &str),
+    cipher: Arc<dyn Cipher>,
 ) -> Result<Relay, Failure> {
     let brokers = assembly.service::<Arc<dyn Brokers>>()?;
-    let open = |namespace| brokers.open(spec.backend, &Relay::broker_name(namespace, spec.name));
-    let mut relay = Relay::start(open(assembly.namespace)?, (assembly.app_id, topic), to.clone())
-        .map_err(|error| unusable(spec.component, &error))?;
+    let open = |namespace| brokers.open(backend, &Relay::broker_name(namespace, queue));
+    let here = open(assembly.namespace)?;
+    let mut relay =
+        Relay::start_with_cipher(here, (assembly.app_id, topic), to.clone(), Some(cipher))
+            .map_err(|error| unusable(spec.component, &error))?;
     if assembly.own_namespace().is_some() {
         relay.adopt(open("")?, to);
     }
     Ok(relay)
+}
+
+/// Encrypting is opt-in, because a runtime of an earlier release would publish the ciphertext.
+fn cipher(
+    assembly: &mut Assembly<'_>,
+    spec: &Spec<'_>,
+    state: &StateComponent,
+) -> Result<Arc<dyn Cipher>, Failure> {
+    let encrypts = spec.settings.switch(ENCRYPT)?;
+    let has_key = state.encryption.primary.is_some();
+    if encrypts == Some(true) && !has_key {
+        return Err(spec
+            .settings
+            .unusable(ENCRYPT, "the store has no primaryEncryptionKey")
+            .into());
+    }
+    if encrypts.is_none() && has_key && spec.backend == Backend::Engine {
+        assembly.notices.push(format!(
+            "the events of {} wait unencrypted in its outbox: set {ENCRYPT} to true once all runtimes of the app know that entry",
+            spec.name
+        ));
+    }
+    Ok(Arc::new(OutboxCipher { keys: state.encryption.clone(), encrypts: encrypts == Some(true) }))
+}
+
+struct OutboxCipher {
+    keys: Encryption,
+    /// Without this, it still decrypts what other runtimes have stored.
+    encrypts: bool,
+}
+
+impl Cipher for OutboxCipher {
+    fn encrypt(&self, plain: &[u8]) -> Result<Option<Bytes>, CipherError> {
+        match &self.keys.primary {
+            Some(key) if self.encrypts => {
+                Ok(Some(key.encrypt(plain).ok_or(EncryptionError::Failed)?))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn decrypt(&self, stored: &[u8]) -> Result<Bytes, CipherError> {
+        Ok(self.keys.decrypt_bytes(stored)?)
+    }
 }

@@ -77,7 +77,7 @@ impl Line {
                 asked.extend(lanes);
             }
         }
-        awaited.into_iter().collect()
+        awaited.into_iter().filter(|key| !shared.is_lost(key)).collect()
     }
 
     /// Forgets the newest records if too many wait. Returns whether a scan has to bring any.

@@ -5,9 +5,8 @@
 //! compared. The oldest member publishes the records of publishers that are not listed. A publisher that was removed, as
 //! after a pause, forgets its records and joins under a new name.
 
-use super::{Shared, TIMEOUT};
+use super::Shared;
 use crate::{ApplyError, Change, Delete, Set};
-use outrigger_kernel::Deadline;
 use outrigger_keyspace::StoreFault;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
@@ -55,12 +54,22 @@ impl Shared {
     }
 
     /// The list, and its etag if it is stored.
-    pub(super) async fn members(&self) -> Result<(Members, Option<String>), String> {
-        let found = self.store.get_many(&[self.members_key()]).await;
+    async fn members(&self) -> Result<(Members, Option<String>), String> {
+        let found = self.get_many(&[self.members_key()]).await;
         let Some(item) = found.map_err(|error| error.to_string())?.pop().flatten() else {
             return Ok((Members::default(), None));
         };
         Ok((serde_json::from_slice(&item.data).unwrap_or_default(), Some(item.etag)))
+    }
+
+    /// Whether the list is in a lost shard. Then nobody takes records over, and each publisher goes on with its own.
+    pub(super) fn are_members_lost(&self) -> bool {
+        self.is_lost(&self.members_key())
+    }
+
+    /// The list; without it, one that nobody leads.
+    pub(super) async fn known_members(&self) -> Result<Members, String> {
+        if self.are_members_lost() { Ok(Members::default()) } else { Ok(self.members().await?.0) }
     }
 
     /// Stays a member, and returns if the others have removed it. Asks for a scan when it leads and someone may have left records.
@@ -96,6 +105,7 @@ impl Shared {
                         self.scan_within(Duration::ZERO);
                     }
                 }
+                Err(_) if self.are_members_lost() => {}
                 Err(why) => {
                     let why = format!("the outbox cannot store its heartbeat: {why}");
                     if !was_failing {
@@ -108,11 +118,13 @@ impl Shared {
         }
     }
 
-    /// Leaves the list, so that the others take over at once.
-    pub(super) async fn leave(&self) {
-        if let Err(why) = self.change_members(|all| all.remove(|one| one.id == self.id())).await {
+    /// Leaves the list, so that the others take over at once. Returns whether it was the last.
+    pub(super) async fn leave(&self) -> bool {
+        let left = self.change_members(|all| all.remove(|one| one.id == self.id())).await;
+        if let Err(why) = &left {
             tracing::debug!(why, "the outbox could not leave; the others will remove it");
         }
+        left.is_ok_and(|all| all.members.is_empty())
     }
 
     async fn change_members(&self, change: impl Fn(&mut Members)) -> Result<Members, String> {
@@ -128,12 +140,11 @@ impl Shared {
                     Change::Set(Set { etag, content_type, ..set.first_write() })
                 }
             };
-            let due = Deadline::after(&*self.world, TIMEOUT);
-            let mut applied = self.store.apply(vec![write.clone()], due).await;
+            let mut applied = self.apply(vec![write.clone()]).await;
             if matches!(applied, Err(ApplyError::Store(StoreFault::Full(_)))) {
                 // Only publishing makes room. Redis takes a transaction that begins by deleting, and checks its etags first.
                 let delete = Change::Delete(Delete::new(self.members_key()));
-                applied = self.store.apply(vec![delete, write], due).await;
+                applied = self.apply(vec![delete, write]).await;
             }
             match applied {
                 Ok(()) => return Ok(all),

@@ -18,6 +18,8 @@
 //! | `commit.rs` | the transaction |
 //! | `line.rs` | records that wait for those of other publishers |
 //! | `members.rs` | which publishers live, and which one sees to the records of the others |
+//! | `shards.rs` | going on while a shard is lost |
+//! | `registry.rs` | where outboxes are, for a runtime with other files |
 //! | `task.rs` | giving records to the relay, from memory or from a scan of the store |
 
 mod commit;
@@ -25,13 +27,19 @@ mod line;
 mod members;
 mod pointers;
 mod record;
+mod registry;
+mod shards;
 mod task;
 #[cfg(test)]
 mod tests;
 
+pub(super) use record::oldest_records;
+pub(super) use registry::place_of;
+
 use crate::{Encryption, ExternalStore, GetError, KeyPrefix, StoredKey};
 use outrigger_events::{AnyBroker, NewMessage};
 use outrigger_kernel::{Mono, Wall, World};
+use outrigger_keyspace::Space;
 use outrigger_work::Streak;
 use record::Record;
 use std::{
@@ -40,7 +48,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::sync::{Notify, OnceCell};
+use tokio::sync::{Notify, OnceCell, SetOnce, watch};
 use tokio_util::sync::CancellationToken;
 
 /// Most records, and most bytes of them, that wait in memory; a scan finds the others.
@@ -65,7 +73,12 @@ struct Shared {
     prefix: String,
     /// The part of a key that names the namespace and the component.
     scope: String,
+    namespace: String,
     app: String,
+    component: String,
+    /// The runtime's own store, once the publisher is in use.
+    registry: SetOnce<Space>,
+    lost_shards: watch::Sender<BTreeSet<String>>,
     /// The start of the keys of the component's state.
     key_prefix: String,
     backlog: Mutex<Backlog>,
@@ -120,13 +133,16 @@ impl OutboxPublisher {
         world: Arc<dyn World>,
     ) -> Self {
         let key_prefix = key_prefix.start(app, namespace, component);
-        let namespace = if namespace.is_empty() { "default" } else { namespace };
         let shared = Arc::new(Shared {
             store,
             encryption,
             prefix: StoredKey::Outbox { shard_prefix: None, app, name: "" }.to_string(),
-            scope: format!("||{namespace}||{component}"),
+            scope: record::scope(namespace, component),
+            namespace: namespace.to_owned(),
             app: app.to_owned(),
+            component: component.to_owned(),
+            registry: SetOnce::new(),
+            lost_shards: watch::Sender::default(),
             key_prefix,
             backlog: Mutex::new(Backlog::new(&*world)),
             turns: (0..TURNS).map(|_| tokio::sync::Mutex::default()).collect(),
@@ -158,8 +174,16 @@ impl OutboxPublisher {
                 .filter_map(|it| self.0.origin(&it.key))
                 .any(|it| it.time <= time);
             after = page.next;
-            if has_one || after.is_none() {
-                return Ok(has_one);
+            if has_one {
+                return Ok(true);
+            }
+            if after.is_none() {
+                // A lost shard may have some.
+                return if self.0.lost_shards.borrow().is_empty() {
+                    Ok(false)
+                } else {
+                    Err(shards::lost().into())
+                };
             }
         }
     }

@@ -109,7 +109,7 @@ impl Shared {
     pub(super) async fn read_all(&self, keys: &[String]) -> Result<Vec<Option<Item>>, GetError> {
         let mut items = Vec::with_capacity(keys.len());
         for part in keys.chunks(READ_MAX) {
-            items.extend(self.store.get_many(part).await?);
+            items.extend(self.get_many(part).await?);
         }
         Ok(items)
     }
@@ -164,10 +164,9 @@ impl Shared {
             let is_needed = pointer.records.extract_if(.., |key| records.contains(key)).count() > 0;
             let mut changes = vec![self.store_pointer(pointer)];
             removals.push(async move {
-                let due = Deadline::after(&*self.world, TIMEOUT);
                 !is_needed
                     || (self.encryption.encrypt(&mut changes).is_ok()
-                        && self.store.apply(changes, due).await.is_ok())
+                        && self.apply(changes).await.is_ok())
             });
         }
         let mut results = join_all(removals).await.into_iter();
@@ -182,7 +181,7 @@ impl Shared {
         limit: usize,
     ) -> Result<Listing, GetError> {
         if self.store.can_list() {
-            return self.store.list(&self.prefix, after, limit).await;
+            return self.list_reachable(after, limit).await;
         }
         // A page is a part of one index, and `after` has the number of that and the last key.
         let (number, last) = after.and_then(|after| after.split_once(' ')).unwrap_or(("0", ""));

@@ -5,12 +5,15 @@
 //! its transactions. A stored key may lack the scope; then its tag and its events are the only signs of whose it is.
 
 use super::Shared;
-use crate::{Change, Delete, Set};
+use crate::{AnyStore, Change, Delete, GetError, Set, StoredKey};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_events::NewMessage;
 use outrigger_kernel::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// How many keys of a long backlog are read to see whose it is.
+const SEARCHED_MAX: usize = 2_000;
 
 /// The events of one transaction, and the key under which they are stored.
 pub(super) struct Record {
@@ -67,9 +70,7 @@ impl Shared {
 
     /// `None` if `key` is not that of a record, or shows that it belongs to another namespace or component.
     pub(super) fn origin(&self, key: &str) -> Option<Origin> {
-        let (digits, rest) = key.strip_prefix(&self.prefix)?.split_at_checked(32)?;
-        let time = Wall(u64::from_str_radix(digits.get(..16)?, 16).ok()?);
-        let publisher = u32::from_str_radix(digits.get(16..24)?, 16).ok()?;
+        let (time, publisher, rest) = split(key.strip_prefix(&self.prefix)?)?;
         let (is_ours, has_scope) = if let Some(tag) = rest.strip_prefix('{') {
             // With `keyPrefix: namespace`, the tag starts with the namespace and the app.
             let start = tag.split_once("||").and_then(|(start, _)| start.strip_suffix(&self.app));
@@ -80,6 +81,46 @@ impl Shared {
         };
         is_ours.then_some(Origin { time, publisher, has_scope })
     }
+}
+
+/// The part of a key that names the namespace and the component.
+pub(super) fn scope(namespace: &str, component: &str) -> String {
+    format!("||{}||{component}", if namespace.is_empty() { "default" } else { namespace })
+}
+
+/// The time, the publisher, and the scope with the tag, from the key of a record without the app's prefix.
+fn split(key: &str) -> Option<(Wall, u32, &str)> {
+    let (digits, rest) = key.split_at_checked(32)?;
+    let time = Wall(u64::from_str_radix(digits.get(..16)?, 16).ok()?);
+    Some((time, u32::from_str_radix(digits.get(16..24)?, 16).ok()?, rest))
+}
+
+/// For each component of an app that has records in `store`, the time of the oldest.
+pub(in crate::api) async fn oldest_records(
+    store: &AnyStore,
+    namespace: &str,
+    app: &str,
+) -> Result<BTreeMap<String, Wall>, GetError> {
+    let prefix = StoredKey::Outbox { shard_prefix: None, app, name: "" }.to_string();
+    let start = scope(namespace, "");
+    let parse = |key: &str| {
+        let (time, _, rest) = split(key.strip_prefix(&prefix)?)?;
+        let (component, _) = rest.strip_prefix(&start)?.split_once('{')?;
+        Some((component.to_owned(), time))
+    };
+    let mut oldest = BTreeMap::new();
+    let mut walk = store.walk(&prefix);
+    let mut seen = 0;
+    while seen < SEARCHED_MAX
+        && let Some(page) = walk.next().await?
+    {
+        seen += page.len();
+        for (component, time) in page.iter().filter_map(|entry| parse(&entry.key)) {
+            let known = oldest.entry(component).or_insert(time);
+            *known = time.min(*known);
+        }
+    }
+    Ok(oldest)
 }
 
 /// The part of `key` by which clusters place it.

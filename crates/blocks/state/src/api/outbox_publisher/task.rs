@@ -14,6 +14,7 @@ use crate::{Change, Item, Listed};
 use futures_util::future::join_all;
 use outrigger_events::{AnyBroker, StoredIn};
 use outrigger_kernel::{Deadline, Mono, Wall, markers::Marker, within};
+use outrigger_keyspace::StoreFault;
 use outrigger_work::Pauses;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -55,6 +56,10 @@ struct Task<'a> {
     polls: Pauses,
     /// The published records that pointers may still name: until when, the key of the pointer, and that of the record.
     published: VecDeque<(Mono, String, String)>,
+    /// The changes of published records that their lost shard has not taken yet, by key.
+    unstored: BTreeMap<String, Change>,
+    /// When the next scan is due, if the last one has found no reason for an earlier one.
+    idle_scan_at: Option<Mono>,
 }
 
 /// The publisher is closing, and does not wait for a failure to end.
@@ -63,7 +68,19 @@ struct GaveUp;
 /// Runs until the publisher is closed.
 pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
     let _running = shared.closed.clone().drop_guard();
-    let shared = &*shared;
+    let is_drained = tokio::select! {
+        biased;
+        never = shared.watch_shards() => match never {},
+        never = shared.stay_registered() => match never {},
+        is_drained = publish_until_closed(&shared, broker, topic) => is_drained,
+    };
+    if shared.leave().await && is_drained {
+        shared.unregister().await;
+    }
+}
+
+/// Returns whether it knows of no record that is left.
+async fn publish_until_closed(shared: &Shared, broker: AnyBroker, topic: String) -> bool {
     loop {
         let mut task = Task {
             shared,
@@ -76,14 +93,15 @@ pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
             line: Line::default(),
             polls: POLLS,
             published: VecDeque::new(),
+            unstored: BTreeMap::new(),
+            idle_scan_at: None,
         };
         tokio::select! {
-            biased;
-            () = shared.stay_member() => *shared.backlog() = Backlog::new(&*shared.world),
-            _ = task.work() => break,
+                    biased;
+                    () = shared.stay_member() => *shared.backlog() = Backlog::new(&*shared.world),
+        ended = task.work() => return ended.is_ok() && task.is_drained(),
         }
     }
-    shared.leave().await;
 }
 
 impl Task<'_> {
@@ -121,13 +139,25 @@ impl Task<'_> {
         Ok(())
     }
 
+    /// Whatever leaves a record in the store also asks for an early scan.
+    fn is_drained(&self) -> bool {
+        let is_complete = self.line.is_empty() && self.shared.lost_shards.borrow().is_empty();
+        is_complete
+            && self.idle_scan_at.is_some()
+            && self.idle_scan_at == self.shared.backlog().scan_at
+    }
+
     /// Removes the published records from their pointers, as far as that is due by `time`.
     async fn clean_pointers(&mut self, time: Mono) {
         let due = self.published.partition_point(|(due, ..)| *due <= time);
         for part in Vec::from_iter(self.published.drain(..due)).chunks(PAGE) {
             let mut gone = BTreeMap::<_, BTreeSet<_>>::new();
             for (_, pointer, record) in part {
-                gone.entry(pointer.clone()).or_default().insert(record.clone());
+                if self.shared.is_lost(pointer) {
+                    self.clean_later(pointer, record);
+                } else {
+                    gone.entry(pointer.clone()).or_default().insert(record.clone());
+                }
             }
             for (pointer, records) in self.shared.unpoint(gone).await {
                 records.iter().for_each(|record| self.clean_later(&pointer, record));
@@ -186,6 +216,8 @@ impl Task<'_> {
             backlog.scan_at = None;
             if backlog.has_overflowed { Wall(0) } else { Wall(backlog.newest.0) }
         };
+        // A shard may be back.
+        self.store(Vec::new()).await?;
         let mut after = String::new();
         let outcome = 'scan: loop {
             let (keys, inherited) = match self.find(&after, newest).await {
@@ -199,7 +231,10 @@ impl Task<'_> {
             let (is_all, mut batch) = (keys.len() < SORTED_MAX, Vec::new());
             for key in keys {
                 after.clone_from(&key);
-                match shared.store.get_many(std::slice::from_ref(&key)).await {
+                if self.unstored.contains_key(&key) {
+                    continue;
+                }
+                match shared.get_many(std::slice::from_ref(&key)).await {
                     Ok(mut found) => {
                         let item = found.pop().flatten();
                         batch.extend(item.and_then(|item| self.read(key, item)));
@@ -231,7 +266,9 @@ impl Task<'_> {
         if shared.backlog().has_overflowed {
             shared.scan_within(Duration::ZERO);
         }
+        let is_idle = outcome.is_ok() && shared.backlog().scan_at.is_none();
         shared.scan_within(if outcome.is_ok() { SCAN_PAUSES.2 } else { SCAN_PAUSES.0 });
+        self.idle_scan_at = if is_idle { shared.backlog().scan_at } else { None };
         Ok(outcome)
     }
 
@@ -269,7 +306,7 @@ impl Task<'_> {
         };
         let (mut found, mut inherited, mut next) = (BTreeMap::new(), BTreeSet::new(), None);
         let mut chained = BTreeSet::new();
-        let (members, _) = self.shared.members().await?;
+        let members = self.shared.known_members().await?;
         loop {
             let page = self.shared.list(next.as_deref(), PAGE).await;
             let page = page.map_err(|error| error.to_string())?;
@@ -321,7 +358,8 @@ impl Task<'_> {
             }
         }
         // A publisher may have joined while a large store was listed.
-        let ((members, _), count) = (self.shared.members().await?, found.len());
+        let members = self.shared.known_members().await?;
+        let count = found.len();
         found.retain(|_, owner| *owner == id || !members.has(*owner));
         if found.len() < count || !inherited.is_empty() {
             self.shared.scan_within(SCAN_PAUSES.0);
@@ -397,7 +435,9 @@ impl Task<'_> {
     /// Waits while the others may be taking over this publisher's records.
     async fn until_member(&self) -> Result<(), GaveUp> {
         let Shared { world, closing, changed, .. } = self.shared;
-        while self.shared.backlog().member_until.is_some_and(|until| until <= world.mono()) {
+        while !self.shared.are_members_lost()
+            && self.shared.backlog().member_until.is_some_and(|until| until <= world.mono())
+        {
             closing.run_until_cancelled(changed.notified()).await.ok_or(GaveUp)?;
         }
         Ok(())
@@ -421,24 +461,35 @@ impl Task<'_> {
     }
 
     /// Tries until the changes of the records are stored, since an event that stays would be published again.
-    async fn store(&self, changes: Vec<Change>) -> Result<(), GaveUp> {
-        let Shared { store, encryption, world, .. } = self.shared;
+    /// Those of a lost shard are kept for later.
+    async fn store(&mut self, changes: Vec<Change>) -> Result<(), GaveUp> {
+        let shared = self.shared;
         let mut pauses = PAUSES;
-        let apply = |change: &Change| {
-            let mut changes = vec![change.clone()];
-            async move {
-                encryption.encrypt(&mut changes).map_err(|error| error.to_string())?;
-                store.apply(changes, self.deadline()).await.map_err(|error| error.to_string())
-            }
+        self.unstored.extend(changes.into_iter().map(|change| (change.key().to_owned(), change)));
+        let apply = |change: Change| async move {
+            let key = change.key().to_owned();
+            let mut changes = vec![change];
+            shared
+                .encryption
+                .encrypt(&mut changes)
+                .map_err(|error| StoreFault::Unavailable(error.to_string()))?;
+            shared.apply(changes).await.map(|()| key)
         };
         loop {
-            let stored = within(&**world, self.deadline(), join_all(changes.iter().map(apply)));
-            let why = match stored.await.map(|all| all.into_iter().collect::<Result<(), _>>()) {
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(why)) => why,
-                Err(elapsed) => elapsed.to_string(),
-            };
-            self.pause(&mut pauses, &why).await?;
+            let due = Vec::from_iter(
+                self.unstored.values().filter(|it| !shared.is_lost(it.key())).cloned(),
+            );
+            let results =
+                within(&*shared.world, self.deadline(), join_all(due.into_iter().map(apply))).await;
+            let mut failure = None;
+            for result in results.unwrap_or_else(|_| vec![Err(StoreFault::Elapsed.into())]) {
+                match result {
+                    Ok(key) => drop(self.unstored.remove(&key)),
+                    Err(error) => failure = Some(error),
+                }
+            }
+            let Some(failure) = failure else { return Ok(()) };
+            self.pause(&mut pauses, &failure).await?;
         }
     }
 

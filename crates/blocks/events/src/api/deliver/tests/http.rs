@@ -227,3 +227,21 @@ async fn a_bulk_keeps_the_order_of_a_key_across_routes_and_failures() {
         assert_eq!(server.call(&fixture).await.json()["entries"][0]["event"]["id"], id);
     }
 }
+
+#[tokio::test]
+async fn a_full_bulk_that_hangs_leaves_room_for_the_next() {
+    let fixture = Fixture::new();
+    let mut server = HttpServer::start(&fixture, super::serving::wants("[]")).await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
+    let spec = "  bulkSubscribe: {enabled: true}\n  routes: {default: /all}\n";
+    fixture
+        .soon(subscriptions.start(declared(&[("orders", spec)]), fixture.components(), None))
+        .await;
+    server.permits.forget_permits(usize::MAX);
+    fixture.publish("orders", (0..200).map(|id| event(&id.to_string(), "x"))).await;
+    let mut in_flight = 0;
+    while in_flight < 200 {
+        in_flight += server.call(&fixture).await.json()["entries"].as_array().unwrap().len();
+    }
+    assert_eq!(in_flight, 200);
+}

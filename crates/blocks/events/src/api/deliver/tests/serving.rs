@@ -37,7 +37,7 @@ fn row(topic: &str, path: &str, kind: &'static str) -> (String, String, &'static
     (topic.to_owned(), path.to_owned(), kind)
 }
 
-fn wants(list: &'static str) -> impl Fn(&Call) -> (u16, String) + Send + Sync + 'static {
+pub(super) fn wants(list: &'static str) -> impl Fn(&Call) -> (u16, String) + Send + Sync + 'static {
     move |call| (200, if call.path == "/dapr/subscribe" { list.to_owned() } else { String::new() })
 }
 

@@ -1,0 +1,131 @@
+//! Delayed events whose broker the app no longer has: finds them, and runs their adoption.
+
+use super::{PubsubComponent, readers::Readers};
+use crate::{
+    AnyBroker,
+    adoption::has_its_payload,
+    later::{BATCH, Delayed},
+    relay::OUTBOX,
+    survey,
+    tables::{LATER, OUTGOING},
+};
+use outrigger_command::failure::Failure;
+use outrigger_keyspace::{Level, StoreFault};
+use outrigger_server::{
+    Adopts, Component, Components, Host, Leftover, Waits,
+    factory::{Assembly, Backend, Spec},
+    problems::stored_apps,
+};
+use outrigger_work::Scan;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The entry `adopts` of the broker of its name.
+#[derive(Debug)]
+struct Adoption {
+    /// The name under which the events are stored.
+    former: String,
+    /// It starts once the component is in use, and ends with it.
+    running: OnceLock<DropGuard>,
+}
+
+impl Component for Adoption {}
+
+impl AnyBroker {
+    /// `None` if it has no store for delayed events.
+    pub(super) fn delayed(&self) -> Option<&Delayed> {
+        match self {
+            Self::Embedded(broker) => Some(&broker.shared.delayed),
+            Self::External(_) => self.outgoing().map(|outgoing| &outgoing.delayed),
+        }
+    }
+}
+
+pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<(), Failure> {
+    let Some(Adopts { name, is_embedded }) = Adopts::read(&spec.settings)? else { return Ok(()) };
+    if spec.backend == Backend::Memory {
+        let why = "a broker in memory would lose the events";
+        return Err(spec.settings.unusable(Adopts::SETTING, why).into());
+    }
+    let former = if is_embedded { name } else { format!("{}/{name}", assembly.storage_name()) };
+    assembly
+        .built
+        .insert(spec.name.to_owned(), Arc::new(Adoption { former, running: OnceLock::new() }));
+    Ok(())
+}
+
+pub(crate) fn start_adoptions(host: &Host, components: &Components) {
+    for (name, adoption) in components.of::<Adoption>() {
+        let own = components.of::<PubsubComponent>().get(name).and_then(|it| it.broker.delayed());
+        let Some(own) = own.filter(|own| own.name != adoption.former) else { continue };
+        adoption.running.get_or_init(|| {
+            let own = Delayed::new(own.space.clone(), &own.name);
+            let former = adoption.former.clone();
+            let stop = CancellationToken::new();
+            let guard = stop.clone().drop_guard();
+            let adopting = async move {
+                stop.run_until_cancelled(own.adopt_all_of(&former)).await;
+            };
+            drop(host.world.spawn("adopted events", Box::pin(adopting)));
+            guard
+        });
+    }
+}
+
+/// Whether one of `components` adopts the events that are stored under this name.
+pub(super) fn is_adopted(components: &Components, stored_name: &str) -> bool {
+    components.of::<Adoption>().values().any(|it| it.former == stored_name)
+}
+
+pub(crate) async fn find(
+    host: &Arc<Host>,
+    components: &Components,
+) -> Result<Vec<Leftover>, StoreFault> {
+    let readers = Readers::of(host);
+    let Some(space) = &readers.store else { return Ok(Vec::new()) };
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let brokers = components.of::<PubsubComponent>();
+    let app = host.storage_name();
+    let mut names = BTreeSet::from_iter(stored_apps(&*snapshot, &LATER, |key| key.0).await?);
+    names.extend(stored_apps(&*snapshot, &OUTGOING, |key| key.0).await?);
+    for served in brokers.values().filter_map(|it| it.broker.delayed()) {
+        if Arc::ptr_eq(served.space.engine(), space.engine()) {
+            names.remove(&served.name);
+        }
+    }
+    let mut found = Vec::new();
+    for stored in names.iter().filter(|name| !name.starts_with(OUTBOX)) {
+        let is_adopted = is_adopted(components, stored);
+        let (owner, is_own) = match stored.rsplit_once('/') {
+            Some((owner, name)) => {
+                (Adopts { name: name.to_owned(), is_embedded: false }, owner == app)
+            }
+            // An embedded broker is shared, and does not know whose events it has. They concern the apps that have used it.
+            None => {
+                let groups = survey::groups(&*snapshot, Some(stored)).await?;
+                let has_used = brokers.contains_key(stored)
+                    || groups.iter().any(|it| readers.owner_of(it) == app);
+                (Adopts { name: stored.clone(), is_embedded: true }, has_used)
+            }
+        };
+        let heir = if is_adopted {
+            let first = Scan::new(&*snapshot, &LATER, LATER.range(&(stored.clone(),)))
+                .limit(BATCH)
+                .rows()
+                .await?;
+            if first.iter().all(|row| has_its_payload(&row.value)) {
+                continue;
+            }
+            format!("an embedded broker with the name {stored} and its claim check")
+        } else if is_own {
+            "a broker".to_owned()
+        } else {
+            continue;
+        };
+        found.push(Leftover { owner, content: "delayed events", heir, waits: Waits::Delayed });
+    }
+    Ok(found)
+}

@@ -1,0 +1,150 @@
+//! Starts with changed files while acknowledged work waits: the refusal, the listed problem, and the adoption.
+
+use crate::state_reloads::{published, redis_component, transact};
+use anyhow::{Context, Result, ensure};
+use outrigger_tests::{Folder, Node, Start, components::component, servers::Redis, wait};
+use serde_json::json;
+
+const OUTBOX: [(&str, &str); 2] = [("outboxPublishPubsub", "bus"), ("outboxPublishTopic", "saved")];
+
+struct System {
+    store: Redis,
+    broker: Redis,
+    data: Folder,
+}
+
+impl System {
+    fn new() -> Result<Self> {
+        Ok(Self {
+            store: Redis::start(&[])?,
+            broker: Redis::start(&[])?,
+            data: Folder::new("restarts")?,
+        })
+    }
+
+    fn start(&self, changing: &str) -> Start {
+        let bus = redis_component("bus", "pubsub.redis", &self.broker.address(), &[]);
+        let start = Start::sidecar("shop").flag("--components", "real").data(self.data.path());
+        start.resource("bus.yaml", &bus).resource("changing.yaml", changing)
+    }
+
+    fn in_redis(&self, name: &str, settings: &[(&str, &str)]) -> String {
+        redis_component(name, "state.redis", &self.store.address(), settings)
+    }
+
+    /// Leaves an event in the outbox of the store `old`.
+    fn leave_event(&mut self, store: &str) -> Result<()> {
+        self.broker.kill();
+        let mut node = self.start(store).ready()?;
+        ensure!(transact(&node, "old", 4_711));
+        node.stop()?;
+        self.broker.restart()
+    }
+
+    fn refuses(&self, changing: &str, value: &str) -> Result<()> {
+        let refusal =
+            format!("{:#}", self.start(changing).ready().err().context("it has started")?);
+        ensure!(
+            refusal.contains("OUTR-0040") && refusal.contains(&format!("with the value {value}")),
+            "{refusal}"
+        );
+        Ok(())
+    }
+
+    fn until_published(&self) {
+        wait::within(wait::SOON * 4, "the event", || {
+            (published(&self.broker) == [4_711].into()).then_some(())
+        });
+    }
+}
+
+fn until_listed(node: &Node, text: &str, is_listed: bool) {
+    wait::within(wait::SOON * 4, text, || {
+        (node.get("/v1.0-alpha1/problems").ok()?.text().contains(text) == is_listed).then_some(())
+    });
+}
+
+#[test]
+fn events_in_redis_stop_a_start_without_their_outbox_and_can_be_adopted() -> Result<()> {
+    let mut system = System::new()?;
+    system.leave_event(&system.in_redis("old", &OUTBOX))?;
+    system.refuses(&system.in_redis("new", &[]), "old")?;
+    let node = system.start(&component("new", "state.outrigger", "v1", &[])).ready()?;
+    until_listed(&node, "may be left behind under the name old", true);
+    node.home.write("resources/changing.yaml", &system.in_redis("new", &OUTBOX))?;
+    until_listed(&node, "are left behind under the name old", true);
+    node.home.write(
+        "resources/changing.yaml",
+        &system.in_redis("new", &[OUTBOX[0], OUTBOX[1], ("adopts", "old")]),
+    )?;
+    system.until_published();
+    until_listed(&node, "work-left-behind", false);
+    Ok(())
+}
+
+#[test]
+fn encrypted_events_of_the_embedded_store_follow_it_to_redis() -> Result<()> {
+    let mut system = System::new()?;
+    let settings = |more| {
+        [OUTBOX[0], OUTBOX[1], ("primaryEncryptionKey", "000102030405060708090a0b0c0d0e0f"), more]
+    };
+    system.leave_event(&component(
+        "old",
+        "state.outrigger",
+        "v1",
+        &settings(("encryptOutbox", "true")),
+    ))?;
+    system.refuses(&system.in_redis("old", &OUTBOX), "embedded:old")?;
+    let adopts = ("adopts", "embedded:old");
+    let node = system.start(&system.in_redis("old", &[OUTBOX[0], OUTBOX[1], adopts])).ready()?;
+    wait::within(wait::SOON * 4, "the missing key", || {
+        node.log().find("it is encrypted with the key")
+    });
+    node.home.write("resources/changing.yaml", &system.in_redis("old", &settings(adopts)))?;
+    system.until_published();
+    Ok(())
+}
+
+#[test]
+fn pending_writes_stop_a_start_without_their_cache_and_can_be_adopted() -> Result<()> {
+    let mut system = System::new()?;
+    let store = system.in_redis("db", &[]);
+    let with_cache = |name, more| {
+        format!("{store}\n---\n{}", component(name, "state.cached", "v1", &[("store", "db"), more]))
+    };
+    system.store.kill();
+    let mut node = system.start(&with_cache("old", ("writes", "back"))).ready()?;
+    ensure!(node.post("/v1.0/state/old", &json!([{"key": "k", "value": 1}]))?.status == 204);
+    node.stop()?;
+    system.store.restart()?;
+    system.refuses(&store, "old")?;
+    let node = system.start(&store).switch("--allow-leftovers").ready()?;
+    until_listed(&node, "pending writes are left behind", true);
+    node.home.write("resources/changing.yaml", &with_cache("new", ("adopts", "old")))?;
+    wait::within(wait::SOON * 4, "the flush", || {
+        (node.get("/v1.0/state/db/k").ok()?.json() == 1).then_some(())
+    });
+    Ok(())
+}
+
+#[test]
+fn delayed_events_of_a_former_broker_are_listed_and_can_be_adopted() -> Result<()> {
+    for former in ["old", "embedded:old"] {
+        let system = System::new()?;
+        let broker = |name, more: &[_]| {
+            redis_component(name, "pubsub.redis", &system.broker.address(), more)
+        };
+        let is_embedded = former != "old";
+        let mut node = system
+            .start(&broker("old", &[("embedded", if is_embedded { "true" } else { "false" })]))
+            .ready()?;
+        node.post("/v1.0/publish/old/saved?metadata.deliverAfter=2s", &json!("<4711>"))?;
+        node.kill()?;
+        let name = if is_embedded { "old" } else { "new" };
+        let node = system.start(&broker(name, &[])).ready()?;
+        until_listed(&node, &format!("with the value {former}"), true);
+        node.home.write("resources/changing.yaml", &broker(name, &[("adopts", former)]))?;
+        system.until_published();
+    }
+    Ok(())
+}
