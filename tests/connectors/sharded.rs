@@ -486,6 +486,8 @@ fn the_state_of_actors_is_gathered_and_then_moves_with_the_other_keys() -> Resul
     let mut without_actors = shop(&stores, &[("shards", "r0, r1")]).ready()?;
     change(&without_actors, json!({"action": "split", "from": "r0", "to": "r1"}))?;
     assert_eq!(count_in("0")?, ids.len(), "actors may be using that shard directly");
+    let refused = without_actors.post(SHARDS, &json!({"action": "remove", "shard": "r0"}))?.text();
+    assert!(refused.contains("r0 has the state of actors"), "{refused}");
     without_actors.stop()?;
 
     let node = shop(&stores, &[("shards", "r0, r1, r2"), ("actorStateStore", "true")]).ready()?;
@@ -496,6 +498,7 @@ fn the_state_of_actors_is_gathered_and_then_moves_with_the_other_keys() -> Resul
     change(&node, json!({"action": "remove", "shard": "r1"}))?;
     assert!(ids.iter().all(|id| read(id).json() == 7));
     assert_eq!([count_in("0")? + count_in("2")?, count_in("1")?], [ids.len(), 0]);
+    assert_eq!(node.get(&format!("{SHARDS}?key=Cart%7C%7C1"))?.json()["place"]["keys"], "Cart||1");
     Ok(())
 }
 

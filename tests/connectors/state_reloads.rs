@@ -123,6 +123,7 @@ fn pending_writes_keep_their_store_through_a_reload_and_a_restart() -> Result<()
         Start::sidecar("shop")
             .data(data.path())
             .resource("stores.yaml", &stores)
+            .switch("--allow-leftovers")
             .resource("cache.yaml", &cache(store))
             .ready()
     };

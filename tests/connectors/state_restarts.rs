@@ -118,6 +118,13 @@ fn pending_writes_stop_a_start_without_their_cache_and_can_be_adopted() -> Resul
     node.stop()?;
     system.store.restart()?;
     system.refuses(&store, "old")?;
+    let elsewhere = [
+        component("other", "state.outrigger", "v1", &[]),
+        component("new", "state.cached", "v1", &[("store", "other"), ("adopts", "old")]),
+    ];
+    let refusal =
+        system.start(&elsewhere.join("\n---\n")).ready().err().context("it has started")?;
+    ensure!(format!("{refusal:#}").contains("for another store"), "{refusal:#}");
     let node = system.start(&store).switch("--allow-leftovers").ready()?;
     until_listed(&node, "pending writes are left behind", true);
     node.home.write("resources/changing.yaml", &with_cache("new", ("adopts", "old")))?;
@@ -146,5 +153,44 @@ fn delayed_events_of_a_former_broker_are_listed_and_can_be_adopted() -> Result<(
         node.home.write("resources/changing.yaml", &broker(name, &[("adopts", former)]))?;
         system.until_published();
     }
+    Ok(())
+}
+
+#[test]
+fn events_in_a_store_that_becomes_a_shard_stop_the_start() -> Result<()> {
+    let mut system = System::new()?;
+    system.leave_event(&system.in_redis("old", &OUTBOX))?;
+    let sharded = component("old", "state.sharded", "v1", &[OUTBOX[0], OUTBOX[1], ("shards", "a")]);
+    system.refuses(&[system.in_redis("a", &[]), sharded].join("\n---\n"), "old")
+}
+
+#[test]
+fn beside_a_running_cache_a_runtime_starts_without_one_but_not_with_another_name() -> Result<()> {
+    let mut system = System::new()?;
+    let store = system.in_redis("db", &[]);
+    let with_cache = |name| {
+        format!(
+            "{store}\n---\n{}",
+            component(name, "state.cached", "v1", &[("store", "db"), ("writes", "back")])
+        )
+    };
+    let running = system.start(&with_cache("old")).ready()?;
+    let save = || running.post("/v1.0/state/old", &json!([{"key": "k", "value": 1}]));
+    save()?;
+    wait::within(wait::SOON * 4, "the flush", || {
+        (running.get("/v1.0/state/db/k").ok()?.json() == 1).then_some(())
+    });
+    system.refuses(&with_cache("new"), "old")?;
+    system.store.kill();
+    ensure!(save()?.status == 204);
+    system.start(&store).ready().map(drop)
+}
+
+#[test]
+fn reminders_of_dapr_are_reported() -> Result<()> {
+    let system = System::new()?;
+    system.store.cli(&["HSET", "actors||Cart", "data", "[{}]", "version", "1"])?;
+    let node = system.start(&system.in_redis("db", &[("actorStateStore", "true")])).ready()?;
+    wait::within(wait::SOON, "the warning", || node.log().find("does not fire them"));
     Ok(())
 }

@@ -87,11 +87,13 @@ impl Stack {
         let mut name = "statestore";
         if layers.contains("cache") {
             let writes = if layers.contains("write-back") { "back" } else { "through" };
+            // A pluggable store need not tell a cache when a value expires.
+            let ttl = if backend()?.0 == "state.mine" { "1s" } else { "600s" };
             files.push(component(
                 name,
                 "state.cached",
                 "v1",
-                &[("store", "db"), ("writes", writes), ("flushInterval", "20ms")],
+                &[("store", "db"), ("writes", writes), ("flushInterval", "20ms"), ("ttl", ttl)],
             ));
             name = "db";
         }
@@ -404,4 +406,18 @@ fn over_cassandra() -> Result<()> {
             ],
         ))
     })
+}
+
+#[test]
+fn sites_can_refuse_what_they_cannot_encrypt() -> Result<()> {
+    let settings =
+        [("site", "eu"), ("secret", KEY), ("primaryEncryptionKey", KEY), ("encryptedOnly", "true")];
+    let node = Start::sidecar("shop")
+        .resource("s.yaml", &component("statestore", "state.replicated", "v1", &settings))
+        .ready()?;
+    until("a write", || Ok(node.post(STORE, &json!([{"key": "k", "value": 1}]))?.status == 204))?;
+    let addition = node.post("/v1.0-alpha1/counters/statestore/c", &json!({"add": 1}))?;
+    let member = node.send("PUT", "/v1.0-alpha1/sets/statestore/s/ada", &[], b"")?;
+    assert_eq!([addition.code(), member.code()], ["ERR_STATE_NOT_SUPPORTED"; 2]);
+    Ok(())
 }

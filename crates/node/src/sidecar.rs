@@ -126,15 +126,15 @@ impl Sidecar {
         if let Ok(space) = node.engines.space(Backend::Engine) {
             BLOCKS.iter().for_each(|block| block.open(&host, &space));
         }
-        if !node.settings.allows_leftovers {
-            Box::pin(leftovers::refuse_start(&host, &built.components, &loaded)).await?;
-        }
         if !settings.profile.zone.is_empty() {
             // Outgoing calls count as coming from this zone.
             node.directory.set_zone(Some(settings.profile.zone.as_str().into()));
         }
         // Cannot fail: the host is new.
         drop(host.registry.set(node.registry_view()));
+        if !node.settings.allows_leftovers {
+            Box::pin(leftovers::refuse_start(node, &host, &built.components, &loaded)).await?;
+        }
         let state = State::new(register(&node.directory, &settings, channel.as_ref()));
         let sidecar = Arc::new(Self {
             index,

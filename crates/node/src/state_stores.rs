@@ -11,7 +11,7 @@ use outrigger_command::failure::{Exit, Failure};
 use outrigger_keyspace::Space;
 use outrigger_resources::{Body, type_catalog::Block};
 use outrigger_state::{
-    AnyStore, Encryption, KeyPrefix, Store, StoredKey,
+    AnyStore, Capability, Encryption, KeyPrefix, Store, StoredKey,
     api::{
         StateComponent,
         factory::{self, actor_store, is_key_setting},
@@ -166,6 +166,7 @@ impl Node {
             )));
         };
         let (store, encryption) = (found.store.clone(), found.encryption.clone());
+        built.notices.extend(hidden_actors(name, &store).await?);
         let prefix = found.prefix.start(&app.id, &app.namespace, name);
         let actor_prefix = store.scope_prefix(&app.namespace, &app.id);
         Ok(OpenStateStore {
@@ -177,6 +178,27 @@ impl Node {
             notices: built.notices,
         })
     }
+}
+
+/// A notice, or a failure if they are meant to be in it, for keys of actors that a sharded store does not list.
+async fn hidden_actors(name: &str, store: &AnyStore) -> Result<Option<String>, Failure> {
+    let AnyStore::External(store) = store else { return Ok(None) };
+    let Some(shards) = store.shards() else { return Ok(None) };
+    let failed = |what: String| Failure::new("OUTR-0030", Exit::Failed, what);
+    if !shards
+        .hides_actors()
+        .await
+        .map_err(|error| failed(format!("{name} cannot be read")).why(error))?
+    {
+        return Ok(None);
+    }
+    if store.provides().has(Capability::ActorKeys) {
+        let what = format!("the keys of actors in {name} are not in their shards yet");
+        return Err(failed(what).help("start a runtime of the app with these files first"));
+    }
+    Ok(Some(format!(
+        "the state of actors in the shards of {name} is NOT included, since it has no actorStateStore"
+    )))
 }
 
 /// The name of the store that the actors of `app` use.

@@ -26,17 +26,30 @@ impl Adopts {
     /// # Errors
     /// If that is not one name.
     pub fn read(settings: &Settings<'_>) -> Result<Option<Self>, Issue> {
-        let Some(text) = settings.text(Self::SETTING).map(str::trim) else { return Ok(None) };
-        let name = text.strip_prefix(EMBEDDED).unwrap_or(text).trim_start();
-        // With a slash, it could name the work of another app or namespace.
-        let has_separator = name.contains(|it: char| it.is_whitespace() || ",;:/|{".contains(it));
-        if has_separator || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(settings.malformed(
+        let malformed = || {
+            settings.malformed(
                 Self::SETTING,
                 "one former name of a component, as NAME or embedded:NAME",
-            ));
-        }
-        Ok(Some(Self { name: name.to_owned(), is_embedded: text.starts_with(EMBEDDED) }))
+            )
+        };
+        settings.text(Self::SETTING).map(|text| Self::parse(text).ok_or_else(malformed)).transpose()
+    }
+
+    /// The value of the entry; `None` if that is not one name.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let embedded = text.trim().strip_prefix(EMBEDDED);
+        let name = embedded.unwrap_or(text).trim();
+        // With a slash, it could name the work of another app or namespace.
+        let has_separator = name.contains(|it: char| it.is_whitespace() || ",;:/|{".contains(it));
+        let is_name = !has_separator && (1..=NAME_BYTES_MAX).contains(&name.len());
+        is_name.then(|| Self { name: name.to_owned(), is_embedded: embedded.is_some() })
+    }
+
+    /// Tells a user to give this entry to `heir`, a kind of component.
+    #[must_use]
+    pub fn advice(&self, heir: &str) -> String {
+        format!("add the entry {} with the value {self} to {heir}", Self::SETTING)
     }
 }
 
@@ -46,17 +59,17 @@ impl fmt::Display for Adopts {
     }
 }
 
-impl crate::Component for Adopts {}
-
 /// Work of one kind that no component of this runtime passes on. A runtime with other files may still do that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leftover {
     /// Under which name it waits.
-    pub owner: Adopts,
+    pub name: String,
     /// The work, in words, such as `delayed events`.
     pub content: &'static str,
-    /// The kind of component that can adopt it, in words.
-    pub heir: String,
+    /// What a user can do about it.
+    pub remedy: String,
+    /// Whether a component of this runtime has the same destination, so that its work would overtake this.
+    pub has_successor: bool,
     /// How urgent it is.
     pub waits: Waits,
 }
@@ -66,23 +79,21 @@ pub struct Leftover {
 pub enum Waits {
     /// It has been due since then, and later work must not overtake it.
     Since(Wall),
+    /// Other runtimes keep adding to it, and later work must not overtake it.
+    Ongoing,
     /// It has a time of its own.
     Delayed,
     /// Its store cannot be searched, and its last runtime has not said that it left nothing.
     Perhaps,
 }
 
-impl Leftover {
-    /// What a user can do about it.
-    #[must_use]
-    pub fn remedy(&self) -> String {
-        format!("give {} the entry {} with the value {}", self.heir, Adopts::SETTING, self.owner)
-    }
-}
-
 impl fmt::Display for Leftover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.waits == Waits::Perhaps { "may be" } else { "are" };
-        write!(f, "{} {verb} left behind under the name {}", self.content, self.owner.name)
+        let state = match self.waits {
+            Waits::Since(_) | Waits::Delayed => "are left behind",
+            Waits::Ongoing => "of other runtimes are kept",
+            Waits::Perhaps => "may be left behind",
+        };
+        write!(f, "{} {state} under the name {}", self.content, self.name)
     }
 }

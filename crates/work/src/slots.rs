@@ -71,6 +71,12 @@ impl Slots {
         }
     }
 
+    /// Whether any process is known to take part.
+    pub async fn has_members(&self) -> bool {
+        let status = self.groups.status(&self.joining.group, self.deadline()).await;
+        status.is_ok_and(|status| !status.members.is_empty())
+    }
+
     /// Sets the name of this process among the members, which no other may have.
     #[must_use]
     pub fn with_member(mut self, member: &str) -> Self {

@@ -1,8 +1,9 @@
 //! Takes over the delayed messages of a former broker.
 //!
-//! Only what is overdue is taken. So a message keeps its destination for as long as some runtime still has that broker.
+//! Only what is overdue is taken. So runtimes that still have that broker, as during a deploy, publish it there if they can.
 
 use crate::{
+    envelope::Envelope,
     later::{BATCH, COMMIT_WITHIN, Delayed},
     tables::{LATER, Later, Message, OUTGOING},
 };
@@ -15,16 +16,16 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(3);
 
 impl Delayed {
-    /// Runs until it is stopped. `former` is the stored name of that broker.
-    pub(crate) async fn adopt_all_of(&self, former: &str) {
-        let from = Self::new(self.space.clone(), former);
+    /// Runs until it is stopped.
+    pub(crate) async fn adopt_all_of(&self, former: &Former) {
+        let from = Self::new(self.space.clone(), &former.name);
         let world = &**self.space.world();
         let round = || async {
             let seen = self.space.snapshot(Level::Linearizable).await?.revision();
             world.sleep(INTERVAL).await;
             // Queued messages were due earlier, and go first.
             if self.adopt_queued(&from, seen).await? {
-                self.adopt_overdue(&from, has_its_payload).await?;
+                self.adopt_overdue(&from, |later| former.yields(later)).await?;
             }
             Ok::<_, StoreFault>(())
         };
@@ -63,7 +64,21 @@ impl Delayed {
     }
 }
 
-/// A payload in a claim check can be read only by the broker that has put it there.
-pub(crate) fn has_its_payload(later: &Later) -> bool {
-    Message::decode_record(later.message.clone()).is_ok_and(|message| message.blob.is_none())
+/// A broker whose messages are adopted.
+#[derive(Clone, Debug)]
+pub(crate) struct Former {
+    /// The name under which they are stored.
+    pub(crate) name: String,
+    /// The id of the adopting app, if the broker is one that apps share.
+    pub(crate) source: Option<String>,
+}
+
+impl Former {
+    /// A payload in a claim check can be read only by the broker that has put it there, and the events of other apps stay theirs.
+    pub(crate) fn yields(&self, later: &Later) -> bool {
+        let Ok(message) = Message::decode_record(later.message.clone()) else { return false };
+        let is_from =
+            |app: &String| Envelope::parse(&message.data).is_ok_and(|it| it.source() == *app);
+        message.blob.is_none() && self.source.as_ref().is_none_or(is_from)
+    }
 }

@@ -133,7 +133,7 @@ impl Delayed {
     pub(crate) async fn adopt_overdue(
         &self,
         from: &Self,
-        is_wanted: fn(&Later) -> bool,
+        is_wanted: impl Fn(&Later) -> bool,
     ) -> Result<Duration, StoreFault> {
         let world = &**self.space.world();
         let mut left = from.due(world.wall().plus(ADOPTION_INTERVAL));

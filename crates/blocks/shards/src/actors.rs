@@ -5,12 +5,13 @@
 
 use crate::{
     Sharded,
-    guards::{TIMEOUT, unwritten},
+    change::{MapChange, refused},
+    guards::{TIMEOUT, unusable, unwritten},
     map::{Map, Phase},
 };
 use futures_util::future::try_join_all;
 use outrigger_keyspace::StoreFault;
-use outrigger_state::{ApplyError, Change, Concurrency, Delete, GetError, Listed, Set};
+use outrigger_state::{ApplyError, Change, Concurrency, Delete, GetError, Listed, Set, StoredKey};
 use std::time::Duration;
 
 impl Sharded {
@@ -32,9 +33,41 @@ impl Sharded {
         Ok(())
     }
 
+    pub(crate) async fn has_actors(&self, shard: &str) -> Result<bool, GetError> {
+        let mut walk = self.store(shard)?.walk(&self.prefix.0);
+        while let Some(page) = self.in_time(TIMEOUT, shard, walk.next()).await? {
+            if page.iter().any(|it| self.prefix.actor(&it.key).is_some() && !is_fence(&it.key)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Refuses a change that would take the keys of actors away from them, or leave them in a store that is about to be retired.
+    pub(crate) async fn check_actors_follow(
+        &self,
+        map: &Map,
+        change: &MapChange,
+    ) -> Result<(), GetError> {
+        match (change, self.shard_of_actors.get()) {
+            (_, Some(shard)) if map.places_actors => Err(refused(format!(
+                "actors use {shard} directly, and a move would take their keys: give the sharded store actorStateStore again"
+            ))),
+            (MapChange::Remove { shard }, used)
+                if !map.places_actors && used != Some(shard) && self.has_actors(shard).await? =>
+            {
+                Err(refused(format!(
+                    "{shard} has the state of actors, which would stay there: give the sharded store actorStateStore, or delete those keys"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether it has brought on the map that places actors.
     pub(crate) async fn gather_actors(&self, map: &Map) -> Result<bool, GetError> {
-        for shard in map.shards.iter().map(|it| &*it.name) {
+        // A store that is listed and not on the map may have been removed from it without them.
+        for (shard, ..) in &self.settings.stores {
             let mut walk = self.store(shard)?.walk(&self.prefix.0);
             while let Some(page) = self.in_time(TIMEOUT, shard, walk.next()).await? {
                 let moves = Vec::from_iter(
@@ -59,11 +92,21 @@ impl Sharded {
     ) -> Result<bool, GetError> {
         let home = self.prefix.actor(&key).map(|actor| &*map.layout.place(actor).shard);
         let Some(home) = home.filter(|home| *home != source) else { return Ok(true) };
-        if let Some(Change::Set(copy)) = self.copy_of(key.clone(), item) {
+        if let Some(Change::Set(copy)) = self.copy_of(key.clone(), item.clone()) {
             let copy = Change::Set(Set { concurrency: Concurrency::IfAbsent, ..copy });
             match self.commit_under(map, home, copy).await {
-                // What is there has been copied before, or is newer.
-                Ok(true) | Err(ApplyError::EtagMismatch { .. }) => {}
+                Ok(true) => {}
+                Err(ApplyError::EtagMismatch { .. }) => {
+                    // Unless it has been copied before, nothing tells which of the two the actor has had last.
+                    let there = self.store(home)?.get(&key).await?;
+                    if !is_fence(&key)
+                        && !there.is_some_and(|it| is_same_value(&it.data, &item.data))
+                    {
+                        return Err(unusable(format!(
+                            "{source} and {home} have different values of the key {key:.200?}: delete the outdated one"
+                        )));
+                    }
+                }
                 other => return other.map_err(unwritten),
             }
         }
@@ -76,9 +119,24 @@ impl Sharded {
         shard: &str,
         change: Change,
     ) -> Result<bool, ApplyError> {
+        if map.shard(shard).is_none() {
+            // It has no guard, and only loses keys that have been copied.
+            let store = self.store(shard).map_err(GetError::before_write)?;
+            return store.apply(vec![change], Vec::new(), self.deadline()).await.map(|()| true);
+        }
         let Some(guard) = self.guard(shard, map).await.map_err(GetError::before_write)? else {
             return Ok(false);
         };
         self.commit((shard, &guard), vec![change], self.deadline()).await
     }
+}
+
+fn is_fence(key: &str) -> bool {
+    matches!(StoredKey::parse(key), StoredKey::ActorFence { .. })
+}
+
+/// A store may reformat JSON.
+fn is_same_value(one: &[u8], other: &[u8]) -> bool {
+    let parse = |data| serde_json::from_slice::<serde_json::Value>(data).ok();
+    one == other || parse(one).is_some_and(|value| Some(value) == parse(other))
 }

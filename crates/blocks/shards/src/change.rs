@@ -6,7 +6,7 @@ use crate::{
         codes,
         messages::{PlannedMove, PlannedShard, ShardPlan},
     },
-    key::Prefix,
+    key::{Prefix, is_actor},
     map::{Map, Phase, Place, Shard, Strategy},
     plan::Units,
     survey::Survey,
@@ -110,6 +110,7 @@ impl Sharded {
         }
         let mut next = map.followed_by(Phase::Moving(map.layout.clone()));
         self.edit(&mut next, change)?;
+        self.check_actors_follow(map, change).await?;
         let needs_survey = match change {
             MapChange::Pin { .. } | MapChange::Unpin { .. } => false,
             MapChange::Split { at: Some(_), .. } => is_dry_run,
@@ -258,7 +259,7 @@ impl Sharded {
     pub fn is_pattern(text: &str) -> bool {
         (1..=PATTERN_BYTES_MAX).contains(&text.len())
             && !text.strip_suffix('*').unwrap_or(text).contains('*')
-            && Prefix(String::new()).shard_key(text) == Some(text)
+            && (Prefix(String::new()).shard_key(text) == Some(text) || is_actor(text))
     }
 
     /// A shard, and its weight in the settings. A new one is added with `weight`, or else with that.

@@ -18,7 +18,7 @@ use std::{
     borrow::Cow,
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -49,6 +49,8 @@ pub struct Sharded {
     pub(crate) prefix: Prefix,
     /// Whether the app's actors use it.
     pub(crate) is_for_actors: bool,
+    /// The shard that they use directly, through another component.
+    pub(crate) shard_of_actors: OnceLock<String>,
     /// The key of the guard in each shard.
     pub(crate) guard_key: String,
     known: Mutex<Known>,
@@ -112,6 +114,7 @@ impl Sharded {
             guard_key: StoredKey::ShardGuard { prefix: &settings.prefix }.to_string(),
             turns: names.chain([String::new()]).map(|name| (name, Default::default())).collect(),
             is_for_actors,
+            shard_of_actors: OnceLock::new(),
             known: Mutex::default(),
             recent: Recent::default(),
             evicting: Mutex::default(),

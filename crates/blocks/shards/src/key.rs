@@ -10,7 +10,7 @@
 //!
 //! No other key is touched, so other apps can have maps of their own in the same stores, or none.
 
-use outrigger_state::StoredKey;
+use outrigger_state::{KEY_SEPARATOR, StoredKey};
 
 /// What the keys of the app begin with.
 #[derive(Debug)]
@@ -78,6 +78,12 @@ impl Prefix {
             | StoredKey::Foreign(_) => None,
         }
     }
+}
+
+/// Whether `text` has the form of an actor's shard key, `TYPE||ID`.
+pub(crate) fn is_actor(text: &str) -> bool {
+    text.split_once(KEY_SEPARATOR)
+        .is_some_and(|(kind, id)| !kind.is_empty() && !id.is_empty() && !id.contains(KEY_SEPARATOR))
 }
 
 #[test]

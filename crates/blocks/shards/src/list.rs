@@ -17,6 +17,23 @@ use std::{collections::BTreeSet, time::Duration};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Shards for Sharded {
+    fn stores(&self) -> Vec<AnyStore> {
+        self.settings.stores.iter().map(|(.., store)| store.clone()).collect()
+    }
+
+    fn hides_actors(&self) -> BoxFuture<'_, Result<bool, GetError>> {
+        Box::pin(async {
+            if !self.map().await?.places_actors {
+                for (shard, ..) in &self.settings.stores {
+                    if self.has_actors(shard).await? {
+                        return Ok(true);
+                    }
+                }
+            }
+            Ok(false)
+        })
+    }
+
     fn unreachable(&self) -> BoxFuture<'_, BTreeSet<String>> {
         let probes = self.settings.stores.iter().map(|(name, _, store)| async {
             let answer = self.in_time(PROBE_TIMEOUT, name, store.get(&self.guard_key)).await;

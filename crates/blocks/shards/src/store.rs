@@ -448,7 +448,7 @@ impl ExternalStore for Sharded {
 
     /// Every shard has the mark, so reading it needs no map, and no particular shard.
     fn places_of_mark(&self) -> Option<Vec<AnyStore>> {
-        Some(self.settings.stores.iter().map(|(.., store)| store.clone()).collect())
+        Some(self.stores())
     }
 
     fn shards(&self) -> Option<&dyn Shards> {

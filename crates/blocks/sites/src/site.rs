@@ -10,7 +10,11 @@ use crate::{
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::{Record, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_state::{ApplyError, Encryption, GetError, Refusal};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// The timeout of a transaction that no app has set one for.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,6 +45,8 @@ pub struct Site {
     pub(crate) settings: SiteSettings,
     /// The key of its single rows, and the start of all others.
     pub(crate) name: (String,),
+    /// The entry `encryptedOnly`, or `false` once its absence has been logged.
+    pub(crate) is_encrypted_only: OnceLock<bool>,
 }
 
 /// Why an operation of a site has failed.
@@ -157,7 +163,12 @@ impl Site {
     /// The site whose rows are in `space`. It exchanges nothing by itself.
     #[must_use]
     pub fn new(space: Space, settings: SiteSettings) -> Arc<Self> {
-        Arc::new(Self { space, name: (settings.store.clone(),), settings })
+        Arc::new(Self {
+            is_encrypted_only: OnceLock::new(),
+            space,
+            name: (settings.store.clone(),),
+            settings,
+        })
     }
 
     pub(crate) fn world(&self) -> &dyn World {

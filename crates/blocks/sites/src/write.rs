@@ -103,6 +103,9 @@ impl Site {
         for Edit { row, content, condition } in edits {
             let live = rows.live(row);
             self.check(row, condition, &live)?;
+            if content.is_some() {
+                self.check_encryption(row)?;
+            }
             let mut change = Replacement {
                 row: row.clone(),
                 replaced: Vector::default(),
@@ -156,6 +159,29 @@ impl Site {
             Entry { origin, changes: changes.into_values().collect(), jump: None, at_ms: 0 },
         );
         tx.put(&LAST_WRITE, &self.name, &Nothing {}, None);
+        Ok(())
+    }
+
+    /// Sites merge counters by their subtotals and sets by their members, so neither is encrypted.
+    fn check_encryption(&self, row: &Row) -> Step<()> {
+        const WHY: &str = "counters and the members of sets are stored unencrypted";
+        if self.settings.encryption.primary.is_none()
+            || !(row.is_counter() || row.kind() == Row::SET)
+        {
+            return Ok(());
+        }
+        let is_refused = self.is_encrypted_only.get_or_init(|| {
+            tracing::warn!(
+                store = self.settings.store,
+                "{WHY}: set encryptedOnly to true to refuse them, or to false"
+            );
+            false
+        });
+        if *is_refused {
+            return abort(SiteError::Refused(Refusal::unsupported(format!(
+                "{WHY}, and the store has encryptedOnly"
+            ))));
+        }
         Ok(())
     }
 

@@ -182,6 +182,12 @@ pub trait ExternalStore: Send + Sync + 'static {
 
 /// What a user of a sharded store needs to go on while some shards are lost.
 pub trait Shards: Send + Sync {
+    /// The stores that it may use.
+    fn stores(&self) -> Vec<AnyStore>;
+
+    /// Whether a shard has keys of the app's actors that no listing shows, since the map does not place them.
+    fn hides_actors(&self) -> BoxFuture<'_, Result<bool, GetError>>;
+
     /// The names of the shards that do not answer now.
     fn unreachable(&self) -> BoxFuture<'_, BTreeSet<String>>;
 

@@ -86,13 +86,21 @@ pub(crate) struct Flushed {
     pub(crate) cause: String,
     #[prost(uint64, tag = "3")]
     pub(crate) failing_since_ms: u64,
+    /// The name of the store, and when it has ended; empty and 0 if that is not known.
+    #[prost(string, tag = "4")]
+    pub(crate) store: String,
+    #[prost(uint64, tag = "5")]
+    pub(crate) at_ms: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Flushing {}
 
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(crate) struct OpenOutbox {}
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct OpenOutbox {
+    #[prost(string, tag = "1")]
+    pub(crate) topic: String,
+}
 
 /// The saga instance for which a key is pending.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

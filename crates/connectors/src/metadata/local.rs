@@ -35,6 +35,7 @@ pub(super) const TABLES: &[Table] = &[
             used("shards", "the state stores that it may use, each as `NAME` or `NAME:WEIGHT`"),
             used("strategy", "for the first map: `hash` (the default) or `range`"),
             used("pins", "for the first map: `KEY=SHARD` or `PREFIX*=SHARD`, with commas between"),
+            refused("encryptOutbox", "the events in its shards are encrypted anyway"),
             refused("durability", "each shard has its own"),
         ],
     },
@@ -56,6 +57,10 @@ pub(super) const TABLES: &[Table] = &[
             used("conflictTopic", "`BROKER/TOPIC`, where conflicts are announced"),
             used("writer", "`any` (the default), or the one site that takes writes at first"),
             used("keepLog", "how long writes are kept for a site that is away; `7d`"),
+            used(
+                "encryptedOnly",
+                "whether an encrypted store refuses counters and sets, which it cannot encrypt",
+            ),
             refused("durability", "another site must not have a write that this one loses"),
             refused(
                 "outboxPublishPubsub outboxPublishTopic",

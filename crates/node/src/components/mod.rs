@@ -90,6 +90,7 @@ pub(super) async fn build(
     let components = loaded.components(&app.id, &app.namespace);
     let facilities = AppFacilities::new(node, app, &policies);
     let mut assembly = Assembly::new(&app.id, &app.namespace, &facilities, &components);
+    assembly.names_in_files = loaded.component_names(false).collect();
     assembly.parts = components.iter().copied().flat_map(parts_of).collect();
     assembly.previous = previous.map(|(components, _)| components);
     assembly.built = policies.components(&*node.world)?;

@@ -65,7 +65,9 @@ pub struct Assembly<'a> {
     pub runtime: &'a dyn Facilities,
     /// The documents of all its components.
     pub declared: &'a [&'a Component],
-    /// The names of those that are [parts](super::Factory::parts) of others.
+    /// The name of each component in its files, also of those for other apps.
+    pub names_in_files: Vec<&'a str>,
+    /// The names of the components that are [parts](super::Factory::parts) of others.
     pub parts: Vec<String>,
     /// At a reload, the components in use.
     pub previous: Option<&'a Components>,
@@ -93,6 +95,7 @@ impl<'a> Assembly<'a> {
             namespace,
             runtime,
             declared,
+            names_in_files: Vec::new(),
             parts: Vec::new(),
             previous: None,
             built: Components::default(),

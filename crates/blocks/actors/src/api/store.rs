@@ -72,7 +72,7 @@ impl Service {
         tracing::warn!(
             store,
             before,
-            "an earlier instance has used another state store for actors, whose state they do not find here"
+            "an earlier instance has used another state store for actors, whose state they do not find here unless it was copied or has become a shard"
         );
         Some(())
     }

@@ -3,7 +3,7 @@
 use super::{PubsubComponent, readers::Readers};
 use crate::{
     AnyBroker,
-    adoption::has_its_payload,
+    adoption::Former,
     later::{BATCH, Delayed},
     relay::OUTBOX,
     survey,
@@ -26,8 +26,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// The entry `adopts` of the broker of its name.
 #[derive(Debug)]
 struct Adoption {
-    /// The name under which the events are stored.
-    former: String,
+    former: Former,
     /// It starts once the component is in use, and ends with it.
     running: OnceLock<DropGuard>,
 }
@@ -50,7 +49,16 @@ pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Resu
         let why = "a broker in memory would lose the events";
         return Err(spec.settings.unusable(Adopts::SETTING, why).into());
     }
-    let former = if is_embedded { name } else { format!("{}/{name}", assembly.storage_name()) };
+    let namesakes = assembly.names_in_files.iter().filter(|known| **known == name).count();
+    if namesakes > usize::from(name == spec.name) {
+        let why = format!("the files still have a component {name}, whose events it would take");
+        return Err(spec.settings.unusable(Adopts::SETTING, &why).into());
+    }
+    let former = if is_embedded {
+        Former { name, source: Some(assembly.app_id.to_owned()) }
+    } else {
+        Former { name: format!("{}/{name}", assembly.storage_name()), source: None }
+    };
     assembly
         .built
         .insert(spec.name.to_owned(), Arc::new(Adoption { former, running: OnceLock::new() }));
@@ -60,7 +68,7 @@ pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Resu
 pub(crate) fn start_adoptions(host: &Host, components: &Components) {
     for (name, adoption) in components.of::<Adoption>() {
         let own = components.of::<PubsubComponent>().get(name).and_then(|it| it.broker.delayed());
-        let Some(own) = own.filter(|own| own.name != adoption.former) else { continue };
+        let Some(own) = own.filter(|own| own.name != adoption.former.name) else { continue };
         adoption.running.get_or_init(|| {
             let own = Delayed::new(own.space.clone(), &own.name);
             let former = adoption.former.clone();
@@ -75,9 +83,9 @@ pub(crate) fn start_adoptions(host: &Host, components: &Components) {
     }
 }
 
-/// Whether one of `components` adopts the events that are stored under this name.
-pub(super) fn is_adopted(components: &Components, stored_name: &str) -> bool {
-    components.of::<Adoption>().values().any(|it| it.former == stored_name)
+/// The broker of this stored name, if one of `components` adopts its events.
+pub(super) fn adopted<'a>(components: &'a Components, stored_name: &str) -> Option<&'a Former> {
+    components.of::<Adoption>().values().map(|it| &it.former).find(|it| it.name == stored_name)
 }
 
 pub(crate) async fn find(
@@ -98,7 +106,6 @@ pub(crate) async fn find(
     }
     let mut found = Vec::new();
     for stored in names.iter().filter(|name| !name.starts_with(OUTBOX)) {
-        let is_adopted = is_adopted(components, stored);
         let (owner, is_own) = match stored.rsplit_once('/') {
             Some((owner, name)) => {
                 (Adopts { name: name.to_owned(), is_embedded: false }, owner == app)
@@ -111,21 +118,29 @@ pub(crate) async fn find(
                 (Adopts { name: stored.clone(), is_embedded: true }, has_used)
             }
         };
-        let heir = if is_adopted {
+        let remedy = if let Some(former) = adopted(components, stored) {
             let first = Scan::new(&*snapshot, &LATER, LATER.range(&(stored.clone(),)))
                 .limit(BATCH)
                 .rows()
                 .await?;
-            if first.iter().all(|row| has_its_payload(&row.value)) {
+            if first.iter().all(|row| former.yields(&row.value)) {
                 continue;
             }
-            format!("an embedded broker with the name {stored} and its claim check")
+            format!(
+                "some cannot be adopted: keep an embedded broker {stored} in any runtime until they are due"
+            )
         } else if is_own {
-            "a broker".to_owned()
+            owner.advice("a broker")
         } else {
             continue;
         };
-        found.push(Leftover { owner, content: "delayed events", heir, waits: Waits::Delayed });
+        found.push(Leftover {
+            name: owner.name,
+            content: "delayed events",
+            remedy,
+            has_successor: false,
+            waits: Waits::Delayed,
+        });
     }
     Ok(found)
 }

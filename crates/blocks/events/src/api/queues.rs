@@ -1,7 +1,7 @@
 //! The delayed events of a broker, as a [`Queue`] that a reload must not leave behind.
 
-use super::{PubsubComponent, leftovers::is_adopted};
-use crate::AnyBroker;
+use super::{PubsubComponent, leftovers::adopted};
+use crate::{AnyBroker, later::Delayed};
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_server::{Components, Queue};
 use std::sync::Arc;
@@ -16,7 +16,9 @@ pub(crate) fn abandoned(old: &Components, new: &Components) -> Vec<Box<dyn Queue
         _ => false,
     };
     let left = old.of::<PubsubComponent>().values().filter(|it| !is_taken_over(it));
-    let left = left.filter(|it| !it.broker.delayed().is_some_and(|own| is_adopted(new, &own.name)));
+    // Of a shared broker, a successor may not be able to take all.
+    let is_adopted = |own: &Delayed| adopted(new, &own.name).is_some_and(|it| it.source.is_none());
+    let left = left.filter(|it| !it.broker.delayed().is_some_and(is_adopted));
     left.map(|it| Box::new(DelayedEvents(Arc::clone(it))) as _).collect()
 }
 

@@ -3,7 +3,10 @@
 use crate::{ShardSettings, Sharded, ShardedComponent, Strategy};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_resources::{Component, Issue, Settings};
-use outrigger_server::factory::{Assembly, Backend, Spec, items};
+use outrigger_server::{
+    Components,
+    factory::{Assembly, Backend, Spec, items},
+};
 use outrigger_state::{
     AnyStore, Encryption, KeyPrefix, Store,
     api::{
@@ -184,6 +187,19 @@ fn check_equally_durable(
             format!("{lost} is only in memory, and would lose the keys that it gets from {kept}");
         Err(settings.unusable("shards", &why))
     })
+}
+
+/// Tells each sharded store which of its shards actors use directly.
+pub(crate) fn note_shards_of_actors(built: &Components) {
+    let Some(of_actors) = built.of::<StateComponent>().get(actor_store::among(built)) else {
+        return;
+    };
+    for sharded in built.of::<ShardedComponent>().values() {
+        let mut shards = sharded.settings().stores.iter();
+        if let Some((name, ..)) = shards.find(|(.., it)| it.is_same_place(&of_actors.store)) {
+            sharded.store.shard_of_actors.get_or_init(|| name.clone());
+        }
+    }
 }
 
 /// Refuses a store that has the keys of another's shard, since a move would take them away.

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     MapChange, Sharded, ShardedComponent, Strategy,
+    key::is_actor,
     map::{Map, Phase, Place, SLOTS},
 };
 use futures_util::future::join_all;
@@ -134,7 +135,8 @@ impl Sharded {
         let ranges =
             map.layout.ranges.chunk_by(|one, next| one.shard == next.shard).filter(|_| !is_hashed);
         let stored = key.map(|key| format!("{}{key}", self.prefix.0));
-        let shard_key = stored.as_deref().and_then(|key| self.prefix.shard_key(key));
+        let actor = key.filter(|key| map.places_actors && is_actor(key));
+        let shard_key = stored.as_deref().and_then(|key| self.prefix.shard_key(key)).or(actor);
         Ok(ShardStatus {
             strategy: map.layout.strategy,
             epoch: map.epoch,

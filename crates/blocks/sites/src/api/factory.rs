@@ -86,6 +86,9 @@ impl StoreType for ReplicatedType {
             encryption: encryption.clone(),
         };
         let site = Site::new(assembly.runtime.space(Backend::Engine)?, own);
+        if let Some(is_set) = settings.switch("encryptedOnly")? {
+            site.is_encrypted_only.get_or_init(|| is_set);
+        }
         let component = ReplicatedComponent::new(
             Arc::clone(&site),
             network,

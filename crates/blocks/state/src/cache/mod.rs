@@ -15,8 +15,8 @@ mod invalidation;
 mod write_back;
 
 pub use invalidation::Writing;
-pub(crate) use write_back::backlog;
 pub use write_back::has_pending_write;
+pub(crate) use write_back::{backlog, flushers};
 
 use crate::{ANSWER_BYTES_MAX, AnyStore, EncryptionMark, GetError, Item, KEYS_PER_READ_MAX};
 use futures_util::{StreamExt, stream};

@@ -61,6 +61,16 @@ pub async fn has_pending_write(
     Ok(false)
 }
 
+/// The runtimes that can flush the pending writes of `owner`.
+pub(crate) fn flushers(space: &Space, (app, name): &(String, String)) -> Slots {
+    Slots::new(space, "cache flushes", &format!("{app}/{name}"), 1)
+}
+
+fn place_of(store: &AnyStore) -> Option<u64> {
+    let AnyStore::External(store) = store else { return None };
+    store.location().map(|it| xxhash_rust::xxh3::xxh3_64(it.as_bytes()))
+}
+
 /// Says that a fault is not one of the cached store.
 fn of_own_store(fault: impl Into<StoreFault>) -> StoreFault {
     let named = |why| format!("{why} (in Outrigger's own store, which has the pending writes)");
@@ -136,7 +146,7 @@ impl Cache {
                 key,
                 value: PendingWrite {
                     store: store.clone(),
-                    place: self.place(),
+                    place: place_of(&self.store),
                     ..PendingWrite::of(change, now)
                 }
                 .encode_record(),
@@ -178,8 +188,7 @@ impl Cache {
                 within(self.world(), Deadline::after(self.world(), CLOSING_MAX), busy.lock()).await,
             );
         };
-        let (app, name) = &self.settings.owner;
-        Slots::new(&self.space, "cache flushes", &format!("{app}/{name}"), 1).run(stop, task).await;
+        flushers(&self.space, &self.settings.owner).run(stop, task).await;
     }
 
     async fn flush_as_owner(&self, slot: &Slot) {
@@ -274,6 +283,8 @@ impl Cache {
             writes: (before.writes + count).saturating_sub(left),
             cause,
             failing_since_ms,
+            store: self.settings.store.clone(),
+            at_ms: self.space.now().0,
         };
         let store = |tx: Tx| async move {
             tx.put(&FLUSHED, owner, result, None);
@@ -354,8 +365,12 @@ impl Cache {
         for (((key, stored), row), found) in keys.iter().zip(stored).zip(rows).zip(found) {
             let Some(found) = found else { continue };
             let write = PENDING.decode(found.bytes)?;
-            if let Err(refusal) = self.check_destination(&write) {
-                return Ok(Err(ApplyError::Refused(refusal)));
+            if !write.is_for(&self.settings.store, &self.store) {
+                let why = format!(
+                    "it was written for the store {}: let the cache name that until it is flushed",
+                    write.store
+                );
+                return Ok(Err(ApplyError::Refused(Refusal::unsupported(why))));
             }
             changes.extend(self.change(key, write.item(now), stored, now));
             flushed.push((row, found.revision));
@@ -398,27 +413,6 @@ impl Cache {
             Ok(())
         };
         self.fenced(fence, remove).await.map(Ok)
-    }
-
-    fn place(&self) -> Option<u64> {
-        let AnyStore::External(store) = &self.store else { return None };
-        store.location().map(|it| xxhash_rust::xxh3::xxh3_64(it.as_bytes()))
-    }
-
-    /// Refuses a write that was accepted for another store than the cache names now.
-    fn check_destination(
-        &self,
-        PendingWrite { store, place, .. }: &PendingWrite,
-    ) -> Result<(), Refusal> {
-        if store.is_empty()
-            || *store == self.settings.store
-            || place.is_some() && *place == self.place()
-        {
-            return Ok(());
-        }
-        Err(Refusal::unsupported(format!(
-            "it was written for the store {store}: let the cache name that until it is flushed"
-        )))
     }
 
     /// The change from `stored` to `wanted`.
@@ -465,6 +459,13 @@ impl Cache {
 }
 
 impl PendingWrite {
+    /// Whether it was accepted for `store`, which is called `name`.
+    pub(crate) fn is_for(&self, name: &str, store: &AnyStore) -> bool {
+        self.store.is_empty()
+            || self.store == name
+            || self.place.is_some() && self.place == place_of(store)
+    }
+
     fn of(change: Change, now: Wall) -> Self {
         let Change::Set(Set { data, content_type, ttl, .. }) = change else {
             return Self { at_ms: now.0, ..Self::default() };

@@ -23,8 +23,8 @@ pub(super) fn read(assembly: &Assembly<'_>, spec: &Spec<'_>) -> Result<Option<Ad
             && [PUBSUB, TOPIC].iter().any(|entry| other.literal(entry) != own.literal(entry))
     };
     let has_the_queue = |other: &Component| {
-        let former = other.literal(Adopts::SETTING).and_then(|text| text.rsplit(':').next());
-        other.head.name == adopts.name || former.map(str::trim) == Some(&adopts.name)
+        let former = other.literal(Adopts::SETTING).and_then(Adopts::parse);
+        other.head.name == adopts.name || former.is_some_and(|it| it.name == adopts.name)
     };
     let mut others = assembly.declared.iter().filter(|other| other.head.name != spec.name);
     match others.find(|other| has_the_queue(other) && has_other_destination(other)) {

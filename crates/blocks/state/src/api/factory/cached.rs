@@ -3,14 +3,20 @@
 use super::adoption;
 use crate::{
     CacheSettings, Capability,
-    api::{CachedComponent, StateComponent},
+    api::{CachedComponent, StateComponent, leftovers::misdirected},
 };
 use outrigger_command::failure::Failure;
+use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Component, Issue, Settings, spellings};
-use outrigger_server::factory::{Assembly, Backend, Factory, Spec, Stage};
+use outrigger_server::{
+    Adopts,
+    factory::{Assembly, Backend, Factory, Spec, Stage},
+};
 use std::{sync::Arc, time::Duration};
 
 const TYPE: &str = "state.cached";
+/// How long a store that is down holds up a start or a reload.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 const BYTES_DEFAULT: u64 = 64 << 20;
 const BYTES_MIN: usize = 1 << 10;
 const PENDING_DEFAULT: u64 = 1_000_000;
@@ -30,6 +36,29 @@ impl Factory for CacheFactory {
 
     fn stage(&self) -> Stage {
         Stage::Caches
+    }
+
+    /// A start checks every cache for this. A reload has to only for one that takes over another's writes.
+    fn verify<'a>(
+        &self,
+        assembly: &'a mut Assembly<'_>,
+        spec: Spec<'a>,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let cache = assembly.built.of::<CachedComponent>().get(spec.name);
+            let (Some(cache), Some(_)) = (cache, spec.settings.text(Adopts::SETTING)) else {
+                return Ok(());
+            };
+            let world = &**assembly.runtime.world();
+            let search = within(
+                world,
+                Deadline::after(world, SEARCH_TIMEOUT),
+                misdirected(cache, &assembly.built),
+            );
+            let Ok(Ok(Some(leftover))) = search.await else { return Ok(()) };
+            let why = format!("those writes are for another store; {}", leftover.remedy);
+            Err(spec.settings.unusable(Adopts::SETTING, &why).into())
+        })
     }
 
     fn build(&self, assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<Vec<String>, Failure> {
@@ -111,7 +140,7 @@ fn warn_of_cache(assembly: &mut Assembly<'_>, name: &str, store: &str, writes_ba
             .any(|it| it.name == store && it.type_name.eq_ignore_ascii_case("state.in-memory"))
     {
         assembly.notices.push(format!(
-            "{name} writes back to {store}, which each runtime has for itassembly. Only the one that flushes keeps the writes."
+            "{name} writes back to {store}, which each runtime has for itself. Only the one that flushes keeps the writes."
         ));
     }
     if let Some((other, _)) =

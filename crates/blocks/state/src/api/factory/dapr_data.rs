@@ -1,5 +1,6 @@
 //! Reports a state store that would look empty although Dapr has saved data with the same component file.
 
+use super::actor_store;
 use crate::{AnyStore, KeyPrefix, api::StateComponent};
 use outrigger_command::failure::Failure;
 use outrigger_kernel::{Deadline, within};
@@ -8,7 +9,9 @@ use outrigger_server::factory::{Assembly, EMBEDDED, file_of};
 use std::{path::PathBuf, time::Duration};
 
 /// How long a store is searched for a key. One that is down or very large does not stop the start.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// What the keys begin with under which Dapr, before it had a scheduler, keeps reminders.
+const REMINDERS: &str = "actors||";
 
 /// The SQLite file with data that `component` names, unless it says that the embedded store is meant.
 pub(super) fn unread_sqlite_file(
@@ -34,7 +37,9 @@ pub(super) async fn report_hidden_data(
     sqlite_file: Option<PathBuf>,
 ) -> Result<(), Failure> {
     let name = &component.head.name;
-    let Some(built) = assembly.built.of::<StateComponent>().get(name) else { return Ok(()) };
+    let Some(built) = assembly.built.of::<StateComponent>().get(name).cloned() else {
+        return Ok(());
+    };
     let prefix = built.prefix.start(assembly.app_id, assembly.namespace, name);
     let store = &built.store;
     let is_reloaded =
@@ -50,6 +55,18 @@ pub(super) async fn report_hidden_data(
             "add the entry {EMBEDDED} with the value \"true\" to begin empty in the embedded store, and save what the app needs through the state API"
         );
         return assembly.warn_or_refuse(component, &why, help);
+    }
+    if matches!(store, AnyStore::External(store) if store.location().is_some())
+        && actor_store::is_chosen(assembly.declared, name)
+        && prefix != REMINDERS
+        && has_keys(assembly, store, REMINDERS).await == Some(true)
+    {
+        let why = format!(
+            "the store has Dapr's reminders under {REMINDERS}, and Outrigger does not fire them"
+        );
+        let help =
+            "let the app register its reminders again, and then delete those keys".to_owned();
+        assembly.warn_or_refuse(component, &why, help)?;
     }
     let (AnyStore::External(_), KeyPrefix::Literal(written)) = (store, &built.prefix) else {
         return Ok(());

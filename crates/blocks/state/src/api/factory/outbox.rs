@@ -90,9 +90,6 @@ pub(super) fn start(
             assembly.world(),
         ));
     }
-    if let Some(adopts) = adopts {
-        assembly.built.insert(name.to_owned(), Arc::new(adopts));
-    }
     Ok(Some(outbox))
 }
 

@@ -62,7 +62,8 @@ impl Shared {
         Ok((serde_json::from_slice(&item.data).unwrap_or_default(), Some(item.etag)))
     }
 
-    /// Whether the list is in a lost shard. Then nobody takes records over, and each publisher goes on with its own.
+    /// Whether the list is in a lost shard. Then this publisher goes on with its own records. If others still reach that
+    /// shard, they take over those that have waited for some seconds, which may so be published twice.
     pub(super) fn are_members_lost(&self) -> bool {
         self.is_lost(&self.members_key())
     }

@@ -4,13 +4,13 @@
 //! sequence number, the scope (namespace and component), and a hash tag. So the keys of one publisher sort in the order of
 //! its transactions. A stored key may lack the scope; then its tag and its events are the only signs of whose it is.
 
-use super::Shared;
-use crate::{AnyStore, Change, Delete, GetError, Set, StoredKey};
+use super::{Shared, task::PAGE};
+use crate::{Change, Delete, ExternalStore, GetError, Set, StoredKey};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_events::NewMessage;
 use outrigger_kernel::Wall;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many keys of a long backlog are read to see whose it is.
 const SEARCHED_MAX: usize = 2_000;
@@ -95,12 +95,13 @@ fn split(key: &str) -> Option<(Wall, u32, &str)> {
     Some((time, u32::from_str_radix(digits.get(16..24)?, 16).ok()?, rest))
 }
 
-/// For each component of an app that has records in `store`, the time of the oldest.
+/// For each component of an app that has records in `store`, the time and the key of the oldest. `lost` shards are left out.
 pub(in crate::api) async fn oldest_records(
-    store: &AnyStore,
+    store: &dyn ExternalStore,
+    lost: &BTreeSet<String>,
     namespace: &str,
     app: &str,
-) -> Result<BTreeMap<String, Wall>, GetError> {
+) -> Result<BTreeMap<String, (Wall, String)>, GetError> {
     let prefix = StoredKey::Outbox { shard_prefix: None, app, name: "" }.to_string();
     let start = scope(namespace, "");
     let parse = |key: &str| {
@@ -108,19 +109,27 @@ pub(in crate::api) async fn oldest_records(
         let (component, _) = rest.strip_prefix(&start)?.split_once('{')?;
         Some((component.to_owned(), time))
     };
-    let mut oldest = BTreeMap::new();
-    let mut walk = store.walk(&prefix);
+    let mut oldest = BTreeMap::<_, (Wall, String)>::new();
+    let mut after = None;
     let mut seen = 0;
-    while seen < SEARCHED_MAX
-        && let Some(page) = walk.next().await?
-    {
-        seen += page.len();
-        for (component, time) in page.iter().filter_map(|entry| parse(&entry.key)) {
-            let known = oldest.entry(component).or_insert(time);
-            *known = time.min(*known);
+    loop {
+        let page = match store.shards() {
+            Some(shards) => shards.list_without(lost, &prefix, after.as_deref(), PAGE).await?,
+            None => store.list(&prefix, after.as_deref(), PAGE).await?,
+        };
+        seen += page.entries.len();
+        for entry in page.entries {
+            if let Some((component, time)) = parse(&entry.key)
+                && oldest.get(&component).is_none_or(|(known, _)| time < *known)
+            {
+                oldest.insert(component, (time, entry.key));
+            }
+        }
+        after = page.next;
+        if after.is_none() || seen >= SEARCHED_MAX {
+            return Ok(oldest);
         }
     }
-    Ok(oldest)
 }
 
 /// The part of `key` by which clusters place it.

@@ -2,18 +2,19 @@
 
 use super::{OutboxPublisher, Shared};
 use crate::{
-    ExternalStore,
+    ExternalStore, GetError,
     tables::{OPEN_OUTBOXES, OpenOutbox},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Record, Space, Write};
 use outrigger_server::storage_name;
-use outrigger_work::until_done;
+use outrigger_work::{Pauses, until_done};
 use std::{convert::Infallible, time::Duration};
 
-/// How often the row is written, and how long it outlasts that.
-const INTERVAL: Duration = Duration::from_secs(600);
+/// How often the row is written: soon at first, since a publisher that was just leaving may have removed it.
+const INTERVALS: Pauses = Pauses::new(Duration::from_secs(10), Duration::from_secs(600));
+/// How long it outlasts that.
 const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// How long a shutdown waits for its removal.
 const REMOVED_WITHIN: Duration = Duration::from_secs(1);
@@ -22,7 +23,7 @@ const REMOVED_WITHIN: Duration = Duration::from_secs(1);
 pub(in crate::api) fn place_of(store: &dyn ExternalStore) -> String {
     match (store.location(), store.shards()) {
         (Some(location), _) => location.to_owned(),
-        (None, Some(_)) => format!("the shards of the key prefix {:?}", store.key_prefix()),
+        (None, Some(_)) => format!("the same shards, with the key prefix {:?}", store.key_prefix()),
         (None, None) => "the same system".to_owned(),
     }
 }
@@ -42,6 +43,10 @@ impl OutboxPublisher {
         self.name() == other.name() && self.place() == other.place()
     }
 
+    pub(in crate::api) async fn has_record(&self, key: &str) -> Result<bool, GetError> {
+        Ok(self.0.get_many(&[key.to_owned()]).await?.iter().any(Option::is_some))
+    }
+
     /// It is in use from now on.
     pub(crate) fn register_in(&self, space: &Space) {
         // Fails if it is registered.
@@ -55,19 +60,20 @@ impl Shared {
         OPEN_OUTBOXES.key(&(app, self.component.clone(), place_of(&*self.store)))
     }
 
-    pub(super) async fn stay_registered(&self) -> Infallible {
+    pub(super) async fn stay_registered(&self, topic: &str) -> Infallible {
         let space = self.registry.wait().await;
         let put = || {
             let expires_at = Some(space.now().plus(KEPT_FOR));
             space.write(vec![Write::Put {
                 key: self.row(),
-                value: OpenOutbox {}.encode_record(),
+                value: OpenOutbox { topic: topic.to_owned() }.encode_record(),
                 expires_at,
             }])
         };
+        let mut intervals = INTERVALS;
         loop {
             until_done(&*self.world, "outbox registry", put).await;
-            self.world.sleep(INTERVAL).await;
+            intervals.wait(&*self.world).await;
         }
     }
 

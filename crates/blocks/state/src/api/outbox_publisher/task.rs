@@ -71,8 +71,8 @@ pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
     let is_drained = tokio::select! {
         biased;
         never = shared.watch_shards() => match never {},
-        never = shared.stay_registered() => match never {},
-        is_drained = publish_until_closed(&shared, broker, topic) => is_drained,
+        never = shared.stay_registered(&topic) => match never {},
+        is_drained = publish_until_closed(&shared, broker, &topic) => is_drained,
     };
     if shared.leave().await && is_drained {
         shared.unregister().await;
@@ -80,12 +80,12 @@ pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
 }
 
 /// Returns whether it knows of no record that is left.
-async fn publish_until_closed(shared: &Shared, broker: AnyBroker, topic: String) -> bool {
+async fn publish_until_closed(shared: &Shared, broker: AnyBroker, topic: &str) -> bool {
     loop {
         let mut task = Task {
             shared,
             broker: broker.clone(),
-            topic: topic.clone(),
+            topic: topic.to_owned(),
             blocked: BTreeSet::new(),
             inherited: BTreeSet::new(),
             is_scan_failing: false,
@@ -97,9 +97,9 @@ async fn publish_until_closed(shared: &Shared, broker: AnyBroker, topic: String)
             idle_scan_at: None,
         };
         tokio::select! {
-                    biased;
-                    () = shared.stay_member() => *shared.backlog() = Backlog::new(&*shared.world),
-        ended = task.work() => return ended.is_ok() && task.is_drained(),
+            biased;
+            () = shared.stay_member() => *shared.backlog() = Backlog::new(&*shared.world),
+            ended = task.work() => return ended.is_ok() && task.is_drained(),
         }
     }
 }
@@ -141,7 +141,9 @@ impl Task<'_> {
 
     /// Whatever leaves a record in the store also asks for an early scan.
     fn is_drained(&self) -> bool {
-        let is_complete = self.line.is_empty() && self.shared.lost_shards.borrow().is_empty();
+        let is_complete = self.line.is_empty()
+            && self.unstored.is_empty()
+            && self.shared.lost_shards.borrow().is_empty();
         is_complete
             && self.idle_scan_at.is_some()
             && self.idle_scan_at == self.shared.backlog().scan_at

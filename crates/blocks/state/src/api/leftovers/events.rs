@@ -1,0 +1,158 @@
+//! Events that no outbox of this runtime would publish.
+
+use crate::{
+    AnyStore, ExternalStore, GetError,
+    api::{
+        StateComponent,
+        outbox_publisher::{oldest_records, place_of},
+        queues::{publishers, relays},
+    },
+    tables::OPEN_OUTBOXES,
+};
+use futures_util::future::join_all;
+use outrigger_events::Relay;
+use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_keyspace::{Level, Space, StoreFault};
+use outrigger_server::{Adopts, Components, Host, Leftover, Waits};
+use outrigger_work::Scan;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+const CONTENT: &str = "events of an outbox";
+
+/// The name and the place of an outbox in an external store.
+type Address = (String, String);
+
+pub(super) async fn embedded(
+    space: &Space,
+    host: &Host,
+    components: &Components,
+) -> Result<Vec<Leftover>, StoreFault> {
+    let mut waiting = Relay::waiting(space, &host.namespace, &host.app_id).await?;
+    waiting.retain(|store, _| {
+        let name = Relay::broker_name(&host.namespace, store);
+        !relays(components).any(|(_, relay)| relay.name() == name && relay.is_in(space))
+    });
+    let leftover = |(name, (waits, topic)): (String, _)| Leftover {
+        remedy: Adopts { name: name.clone(), is_embedded: true }
+            .advice("a state store that has an outbox"),
+        name,
+        content: CONTENT,
+        has_successor: has_outbox_for(components, Some(&topic)),
+        waits,
+    };
+    Ok(waiting.into_iter().map(leftover).collect())
+}
+
+/// Searching a store may mean reading all its keys, so only those are searched that have an outbox, or are known to have had one.
+pub(super) async fn external(
+    space: &Space,
+    host: &Host,
+    components: &Components,
+    deadline: Deadline,
+) -> Result<Vec<Leftover>, StoreFault> {
+    let topics = unserved_outboxes(space, host, components).await?;
+    let mut found =
+        BTreeMap::from_iter(topics.keys().map(|address| (address.clone(), Waits::Perhaps)));
+    let mut stores = searchable(components);
+    stores.retain(|place, _| {
+        topics.keys().any(|(_, known)| known == place)
+            || publishers(components).any(|(_, it)| it.place() == *place)
+    });
+    let searches = Vec::from_iter(
+        stores
+            .values()
+            .map(|store| within(&*host.world, deadline, search(&**store, host, components))),
+    );
+    for (place, result) in stores.keys().zip(join_all(searches).await) {
+        let Ok(Ok((oldest, is_whole))) = result else { continue };
+        if is_whole {
+            found.retain(|(_, known), _| known != place);
+        }
+        found.extend(
+            oldest.into_iter().map(|(name, time)| ((name, place.clone()), Waits::Since(time))),
+        );
+    }
+    let leftover = |(address, waits): (Address, _)| {
+        let has_successor = has_outbox_for(components, topics.get(&address));
+        let (name, place) = address;
+        let heir = format!("a state store that has an outbox and directly uses {place}");
+        let remedy = Adopts { name: name.clone(), is_embedded: false }.advice(&heir);
+        Leftover { name, content: CONTENT, remedy, has_successor, waits }
+    };
+    Ok(found.into_iter().map(leftover).collect())
+}
+
+/// The external stores that can list their keys, by their places. A shard may have had an outbox before it became one.
+fn searchable(components: &Components) -> BTreeMap<String, Arc<dyn ExternalStore>> {
+    let mut stores =
+        Vec::from_iter(components.of::<StateComponent>().values().map(|it| it.store.clone()));
+    let mut found = BTreeMap::new();
+    while let Some(store) = stores.pop() {
+        if let AnyStore::External(store) = store
+            && store.can_list()
+        {
+            stores.extend(store.shards().into_iter().flat_map(|shards| shards.stores()));
+            // Without a place it cannot be told from other stores.
+            if store.location().is_some() || store.shards().is_some() {
+                found.insert(place_of(&*store), store);
+            }
+        }
+    }
+    found
+}
+
+/// The names whose records in `store` nobody here publishes, each with its oldest; and whether all of the store has answered.
+async fn search(
+    store: &dyn ExternalStore,
+    host: &Host,
+    components: &Components,
+) -> Result<(Vec<(String, Wall)>, bool), GetError> {
+    let lost = match store.shards() {
+        Some(shards) => shards.unreachable().await,
+        None => BTreeSet::new(),
+    };
+    let mut left = Vec::new();
+    'names: for (name, (time, key)) in
+        oldest_records(store, &lost, &host.namespace, &host.app_id).await?
+    {
+        let namesakes =
+            Vec::from_iter(publishers(components).map(|(_, it)| it).filter(|it| it.name() == name));
+        for publisher in namesakes {
+            // Two addresses may lead to one store.
+            if publisher.place() == place_of(store) || publisher.has_record(&key).await? {
+                continue 'names;
+            }
+        }
+        left.push((name, time));
+    }
+    Ok((left, lost.is_empty()))
+}
+
+/// The outboxes that have not ended empty and that no component has now, with their topics.
+async fn unserved_outboxes(
+    space: &Space,
+    host: &Host,
+    components: &Components,
+) -> Result<BTreeMap<Address, String>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let mut rows =
+        Scan::new(&*snapshot, &OPEN_OUTBOXES, OPEN_OUTBOXES.range(&(host.storage_name(),)));
+    let mut unserved = BTreeMap::new();
+    while let Some(row) = rows.next().await? {
+        let (_, name, place) = row.key;
+        if !publishers(components).any(|(_, it)| it.name() == name && it.place() == place) {
+            unserved.insert((name, place), row.value.topic);
+        }
+    }
+    Ok(unserved)
+}
+
+/// If the `topic` is not known, any outbox may be for it.
+fn has_outbox_for(components: &Components, topic: Option<&String>) -> bool {
+    let mut outboxes =
+        components.of::<StateComponent>().values().filter_map(|it| it.outbox.as_ref());
+    outboxes.any(|outbox| topic.is_none_or(|topic| *topic == outbox.topic))
+}
