@@ -499,6 +499,15 @@ fn the_state_of_actors_is_gathered_and_then_moves_with_the_other_keys() -> Resul
     assert!(ids.iter().all(|id| read(id).json() == 7));
     assert_eq!([count_in("0")? + count_in("2")?, count_in("1")?], [ids.len(), 0]);
     assert_eq!(node.get(&format!("{SHARDS}?key=Cart%7C%7C1"))?.json()["place"]["keys"], "Cart||1");
+    let direct = component(
+        "direct",
+        "state.redis",
+        "v1",
+        &[("redisHost", &redis.address()), ("keyPrefix", "unused"), ("actorStateStore", "true")],
+    );
+    let refusal =
+        shop(&stores, &[("shards", "r0, r2")]).resource("direct.yaml", &direct).ready().err();
+    assert!(format!("{refusal:?}").contains("their state is in others too"), "{refusal:?}");
     Ok(())
 }
 

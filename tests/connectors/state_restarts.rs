@@ -180,7 +180,8 @@ fn beside_a_running_cache_a_runtime_starts_without_one_but_not_with_another_name
     wait::within(wait::SOON * 4, "the flush", || {
         (running.get("/v1.0/state/db/k").ok()?.json() == 1).then_some(())
     });
-    system.refuses(&with_cache("new"), "old")?;
+    let refusal = system.start(&with_cache("new")).ready().err().context("it has started")?;
+    ensure!(format!("{refusal:#}").contains("write back to its store as old"), "{refusal:#}");
     system.store.kill();
     ensure!(save()?.status == 204);
     system.start(&store).ready().map(drop)

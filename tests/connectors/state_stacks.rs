@@ -19,7 +19,7 @@ use std::thread;
 const TABLE: &str = include_str!("../../docs/reference/state-features.md");
 const KEY: &str = "000102030405060708090a0b0c0d0e0f";
 const STORE: &str = "/v1.0/state/statestore";
-const SAGA: &str = "{apiVersion: outrigger.dev/v1, kind: Saga, metadata: {name: hold}, spec: {steps: [{name: hold, locks: {store: statestore, keys: [held]}, wait: {signal: go}}]}}";
+pub(crate) const SAGA: &str = "{apiVersion: outrigger.dev/v1, kind: Saga, metadata: {name: hold}, spec: {steps: [{name: hold, locks: {store: statestore, keys: [held]}, wait: {signal: go}}]}}";
 
 const REFUSALS: [&str; 4] = [
     "ERR_STATE_NOT_SUPPORTED",

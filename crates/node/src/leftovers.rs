@@ -1,12 +1,13 @@
 //! Work that earlier files have left behind: refuses a start that would overtake it, and lists it as a problem.
 
-use crate::{Node, blocks::BLOCKS, resources::Loaded};
+use crate::{Node, blocks::BLOCKS, check::Strictness, resources::Loaded};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::Registry;
 use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_resources::Body;
 use outrigger_server::{
-    Components, Host, Leftover, Waits,
+    Adopts, Components, Host, Leftover, Waits,
     problems::{self, ListedProblem, Severity},
     registry::forward::ForwardedRequest,
     storage_name,
@@ -20,9 +21,8 @@ const SEARCH_ON_SUSPICION: Duration = Duration::from_secs(15);
 const SEARCH_LATER: Duration = Duration::from_secs(120);
 /// The time that a block has beyond that, to return what it has found.
 const MARGIN: Duration = Duration::from_millis(250);
-/// How long runtimes with the earlier files have to pass their work on, as in a rolling deploy, and how often a start looks.
+/// How long runtimes with the earlier files have to pass their work on.
 const DRAINED_WITHIN: Duration = Duration::from_secs(5);
-const DRAIN_INTERVAL: Duration = Duration::from_millis(250);
 /// How long another runtime has to show that it runs.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// The pause between two searches: while something is left or unknown, and otherwise.
@@ -49,13 +49,21 @@ async fn search(
     (results.into_iter().flatten().flatten().flatten().collect(), is_complete)
 }
 
-/// Whether the component `name` is still in the files, but has been taken from this app. That must not wait for any work.
+/// Whether the component that has or adopts `name` is still in the files, but has been taken from this app. That must not wait for
+/// any work.
 pub(crate) fn is_revoked(name: &str, components: &Components, loaded: &Loaded) -> bool {
-    !components.registered.iter().any(|it| it.name == name)
-        && loaded.component_names(false).any(|it| it == name)
+    loaded.written().any(|resource| {
+        let Body::Component(it) = &resource.body else { return false };
+        let adopts = it.literal(Adopts::SETTING).and_then(Adopts::parse);
+        let has_name = it.head.name == name || adopts.is_some_and(|former| former.name == name);
+        has_name && !components.registered.iter().any(|built| built.name == it.head.name)
+    })
 }
 
-/// Waits for the work that is due and that `components` would not pass on, and fails if it stays.
+/// Fails if work is due that neither `components` nor any other runtime would pass on.
+///
+/// Beside other runtimes of the app, a rename cannot be told from a canary that has one more component. To keep this runtime out
+/// would then turn the outage of a broker into that of the app, so only strict resources do that.
 pub(crate) async fn refuse_start(
     node: &Node,
     host: &Arc<Host>,
@@ -63,40 +71,35 @@ pub(crate) async fn refuse_start(
     loaded: &Loaded,
 ) -> Result<(), Failure> {
     let world = &*host.world;
-    let began = world.wall();
-    let deadline = Deadline::after(world, DRAINED_WITHIN);
-    let (suspects, _) = search(host, components, FIRST_SEARCH).await;
-    if suspects.iter().all(|it| it.waits == Waits::Delayed) {
+    let is_suspect =
+        |it: &Leftover| it.waits != Waits::Patiently && !is_revoked(&it.name, components, loaded);
+    let is_due = |it: &Leftover| matches!(it.waits, Waits::Since(_)) && is_suspect(it);
+    let (first, _) = search(host, components, FIRST_SEARCH).await;
+    let is_strict = matches!(node.settings.strictness, Strictness::Strict);
+    if !first.iter().any(is_suspect) || !is_strict && runs_elsewhere(node, host).await {
         return Ok(());
     }
-    let is_alone = !runs_elsewhere(node, host).await;
-    let is_in_the_way = |it: &Leftover| {
-        let is_ordered =
-            it.waits == Waits::Ongoing || matches!(it.waits, Waits::Since(since) if since <= began);
-        // Another runtime may have a component more, as a canary does. That is no reason to keep this one out.
-        is_ordered && (it.has_successor || is_alone) && !is_revoked(&it.name, components, loaded)
-    };
-    let mut obstacle = suspects.into_iter().find(is_in_the_way);
-    loop {
-        let (found, is_complete) = search(host, components, SEARCH_ON_SUSPICION).await;
-        // What has been seen is gone only when a search says so.
-        if is_complete {
-            obstacle = None;
-        }
-        obstacle = found.into_iter().find(is_in_the_way).or(obstacle);
-        let Some(leftover) = &obstacle else { return Ok(()) };
-        if deadline.expired(world.mono()) {
-            return Err(Failure::new("OUTR-0040", Exit::Failed, leftover.to_string())
-                .why(format!(
-                    "{} has acknowledged them, and no component of these files would pass them on",
-                    host.app_id
-                ))
-                .help(&leftover.remedy)
-                .help("or start with the earlier files until they are gone")
-                .help("or start with --allow-leftovers, and let newer work overtake them"));
-        }
-        world.sleep(DRAIN_INTERVAL).await;
+    let began = world.wall();
+    if first.iter().any(|it| is_suspect(it) && it.waits != Waits::Perhaps) {
+        // A runtime that is stopping may finish it, and the lease of one that has crashed ends.
+        world.sleep(DRAINED_WITHIN).await;
     }
+    let (mut found, is_complete) = search(host, components, SEARCH_ON_SUSPICION).await;
+    // What has been seen is gone only when a search says so.
+    let is_unknown = |seen: &Leftover| {
+        !is_complete || found.iter().any(|it| it.name == seen.name && it.waits == Waits::Perhaps)
+    };
+    let unknown = Vec::from_iter(first.into_iter().filter(is_unknown));
+    found.retain(|it| !matches!(it.waits, Waits::Since(since) if since > began));
+    let Some(leftover) = found.into_iter().chain(unknown).find(is_due) else { return Ok(()) };
+    Err(Failure::new("OUTR-0040", Exit::Failed, leftover.to_string())
+        .why(format!(
+            "{} has acknowledged them, and no component of these files would pass them on",
+            host.app_id
+        ))
+        .help(&leftover.remedy)
+        .help("or start with the earlier files until they are gone")
+        .help("or start with --allow-leftovers, and let newer work overtake them"))
 }
 
 /// Whether another runtime of the app answers. This one has had no heartbeats yet, and the registry also has crashed processes.
@@ -165,18 +168,18 @@ pub(crate) async fn keep_listed(host: Arc<Host>) {
 }
 
 fn may_be_in_flight(leftover: &Leftover, now: Wall) -> bool {
-    matches!(leftover.waits, Waits::Since(since) if now.since(since) < DRAINED_WITHIN)
+    leftover.waits == Waits::Elsewhere
+        || matches!(leftover.waits, Waits::Since(since) if now.since(since) < DRAINED_WITHIN)
 }
 
 fn problem(host: &Host, leftover: &Leftover) -> ListedProblem {
     let listed = |severity| {
         ListedProblem::new(severity, "work-left-behind", &host.storage_name(), leftover.to_string())
-            .cause("that component has been renamed, changed or removed")
+            .cause("this runtime has no such component, as after a rename; one with other files may still have it")
             .next(&leftover.remedy)
     };
     match leftover.waits {
         Waits::Since(since) => listed(Severity::Error).since(since),
-        Waits::Ongoing => listed(Severity::Error),
-        Waits::Delayed | Waits::Perhaps => listed(Severity::Warning),
+        Waits::Elsewhere | Waits::Patiently | Waits::Perhaps => listed(Severity::Warning),
     }
 }

@@ -36,6 +36,13 @@ impl Json {
         serde_json::from_slice(bytes).unwrap_or_else(text)
     }
 
+    /// Whether two stored values are equal, though a store may have reformatted JSON.
+    #[must_use]
+    pub fn is_same(one: &[u8], other: &[u8]) -> bool {
+        let parse = |data| serde_json::from_slice::<Self>(data).ok();
+        one == other || parse(one).is_some_and(|value| Some(value) == parse(other))
+    }
+
     /// `value` as it is serialized; null if it cannot be.
     #[must_use]
     pub fn of(value: &impl Serialize) -> Self {

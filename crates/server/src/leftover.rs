@@ -59,6 +59,8 @@ impl fmt::Display for Adopts {
     }
 }
 
+impl crate::Component for Adopts {}
+
 /// Work of one kind that no component of this runtime passes on. A runtime with other files may still do that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leftover {
@@ -68,8 +70,6 @@ pub struct Leftover {
     pub content: &'static str,
     /// What a user can do about it.
     pub remedy: String,
-    /// Whether a component of this runtime has the same destination, so that its work would overtake this.
-    pub has_successor: bool,
     /// How urgent it is.
     pub waits: Waits,
 }
@@ -79,21 +79,17 @@ pub struct Leftover {
 pub enum Waits {
     /// It has been due since then, and later work must not overtake it.
     Since(Wall),
-    /// Other runtimes keep adding to it, and later work must not overtake it.
-    Ongoing,
-    /// It has a time of its own.
-    Delayed,
+    /// Another runtime still passes it on.
+    Elsewhere,
+    /// It is no reason to refuse a start, as when it has a time of its own.
+    Patiently,
     /// Its store cannot be searched, and its last runtime has not said that it left nothing.
     Perhaps,
 }
 
 impl fmt::Display for Leftover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = match self.waits {
-            Waits::Since(_) | Waits::Delayed => "are left behind",
-            Waits::Ongoing => "of other runtimes are kept",
-            Waits::Perhaps => "may be left behind",
-        };
-        write!(f, "{} {state} under the name {}", self.content, self.name)
+        let verb = if self.waits == Waits::Perhaps { "may be" } else { "are" };
+        write!(f, "{} {verb} left behind under the name {}", self.content, self.name)
     }
 }

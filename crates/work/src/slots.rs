@@ -71,10 +71,10 @@ impl Slots {
         }
     }
 
-    /// Whether any process is known to take part.
-    pub async fn has_members(&self) -> bool {
+    /// How many processes are known to take part.
+    pub async fn member_count(&self) -> usize {
         let status = self.groups.status(&self.joining.group, self.deadline()).await;
-        status.is_ok_and(|status| !status.members.is_empty())
+        status.map_or(0, |status| status.members.len())
     }
 
     /// Sets the name of this process among the members, which no other may have.

@@ -114,6 +114,11 @@ pub trait ExternalBroker: Send + Sync + 'static {
         general
     }
 
+    /// The limit if the component names none, unless that is the usual one. A bulk subscription may exceed it.
+    fn default_in_flight(&self) -> Option<u32> {
+        None
+    }
+
     /// Whether the component asks for the order of the whole topic. All messages then share one lane, so a failed one holds
     /// back the later ones.
     fn is_ordered(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Brings the keys of actors to their places, in a store that has had a map without them.
 //!
 //! Moves under such a map have left these keys wherever they were. No request gets at them until a map says that they are placed, and
-//! every write here has the guard of the map before that. So any number of runtimes may gather at once, and a late one changes nothing.
+//! every write to a shard has the guard of the map before that. So any number of runtimes may gather at once, and a late one changes nothing.
 
 use crate::{
     Sharded,
@@ -11,6 +11,7 @@ use crate::{
 };
 use futures_util::future::try_join_all;
 use outrigger_keyspace::StoreFault;
+use outrigger_resources::json::Json;
 use outrigger_state::{ApplyError, Change, Concurrency, Delete, GetError, Listed, Set, StoredKey};
 use std::time::Duration;
 
@@ -37,6 +38,19 @@ impl Sharded {
         let mut walk = self.store(shard)?.walk(&self.prefix.0);
         while let Some(page) = self.in_time(TIMEOUT, shard, walk.next()).await? {
             if page.iter().any(|it| self.prefix.actor(&it.key).is_some() && !is_fence(&it.key)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether the map has taken keys of actors to other shards than `own`.
+    pub(crate) async fn has_actors_beyond(&self, own: &str) -> Result<bool, GetError> {
+        let Some((map, _)) = self.fetch(own).await?.filter(|(map, _)| map.places_actors) else {
+            return Ok(false);
+        };
+        for shard in map.shards {
+            if shard.name != own && self.has_actors(&shard.name).await? {
                 return Ok(true);
             }
         }
@@ -100,7 +114,7 @@ impl Sharded {
                     // Unless it has been copied before, nothing tells which of the two the actor has had last.
                     let there = self.store(home)?.get(&key).await?;
                     if !is_fence(&key)
-                        && !there.is_some_and(|it| is_same_value(&it.data, &item.data))
+                        && !there.is_some_and(|it| Json::is_same(&it.data, &item.data))
                     {
                         return Err(unusable(format!(
                             "{source} and {home} have different values of the key {key:.200?}: delete the outdated one"
@@ -120,7 +134,10 @@ impl Sharded {
         change: Change,
     ) -> Result<bool, ApplyError> {
         if map.shard(shard).is_none() {
-            // It has no guard, and only loses keys that have been copied.
+            // It has no guard. It cannot join the map before the next one is decided, so that is checked last.
+            if self.current_map().await.map_err(GetError::before_write)?.epoch != map.epoch {
+                return Ok(false);
+            }
             let store = self.store(shard).map_err(GetError::before_write)?;
             return store.apply(vec![change], Vec::new(), self.deadline()).await.map(|()| true);
         }
@@ -133,10 +150,4 @@ impl Sharded {
 
 fn is_fence(key: &str) -> bool {
     matches!(StoredKey::parse(key), StoredKey::ActorFence { .. })
-}
-
-/// A store may reformat JSON.
-fn is_same_value(one: &[u8], other: &[u8]) -> bool {
-    let parse = |data| serde_json::from_slice::<serde_json::Value>(data).ok();
-    one == other || parse(one).is_some_and(|value| Some(value) == parse(other))
 }

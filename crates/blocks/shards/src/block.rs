@@ -144,7 +144,6 @@ impl Block for ShardsBlock {
     }
 
     fn assembled(&self, assembly: &mut Assembly<'_>) -> Result<(), Failure> {
-        api::factory::note_shards_of_actors(&assembly.built);
         api::factory::check_shards_apart(assembly)
     }
 

@@ -86,11 +86,9 @@ pub(crate) struct Flushed {
     pub(crate) cause: String,
     #[prost(uint64, tag = "3")]
     pub(crate) failing_since_ms: u64,
-    /// The name of the store, and when it has ended; empty and 0 if that is not known.
+    /// The name of the store; empty if that is not known.
     #[prost(string, tag = "4")]
     pub(crate) store: String,
-    #[prost(uint64, tag = "5")]
-    pub(crate) at_ms: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

@@ -228,7 +228,11 @@ impl ExternalBroker for Streams {
     }
 
     fn in_flight(&self, general: Option<u32>) -> Option<u32> {
-        self.options.concurrency.into_iter().chain(general).min().or(Some(CONCURRENCY))
+        self.options.concurrency.into_iter().chain(general).min()
+    }
+
+    fn default_in_flight(&self) -> Option<u32> {
+        Some(CONCURRENCY)
     }
 
     fn is_ordered(&self) -> bool {

@@ -106,31 +106,36 @@ pub(crate) async fn find(
     }
     let mut found = Vec::new();
     for stored in names.iter().filter(|name| !name.starts_with(OUTBOX)) {
-        let (owner, is_own) = match stored.rsplit_once('/') {
-            Some((owner, name)) => {
-                (Adopts { name: name.to_owned(), is_embedded: false }, owner == app)
-            }
-            // An embedded broker is shared, and does not know whose events it has. They concern the apps that have used it.
-            None => {
-                let groups = survey::groups(&*snapshot, Some(stored)).await?;
-                let has_used = brokers.contains_key(stored)
-                    || groups.iter().any(|it| readers.owner_of(it) == app);
-                (Adopts { name: stored.clone(), is_embedded: true }, has_used)
-            }
+        let owner = match stored.rsplit_once('/') {
+            Some((owner, _)) if owner != app => continue,
+            Some((_, name)) => Adopts { name: name.to_owned(), is_embedded: false },
+            None => Adopts { name: stored.clone(), is_embedded: true },
         };
-        let remedy = if let Some(former) = adopted(components, stored) {
-            let first = Scan::new(&*snapshot, &LATER, LATER.range(&(stored.clone(),)))
-                .limit(BATCH)
-                .rows()
-                .await?;
-            if first.iter().all(|row| former.yields(&row.value)) {
-                continue;
-            }
-            format!(
-                "some cannot be adopted: keep an embedded broker {stored} in any runtime until they are due"
+        let first = Scan::new(&*snapshot, &LATER, LATER.range(&(stored.clone(),)))
+            .limit(BATCH)
+            .rows()
+            .await?;
+        let former = Former {
+            name: stored.clone(),
+            source: owner.is_embedded.then(|| host.app_id.to_string()),
+        };
+        let adoptable = first.iter().filter(|row| former.yields(&row.value)).count();
+        let is_adopted = adopted(components, stored).is_some();
+        // An embedded broker is shared. Its other events concern the apps that have used it.
+        let has_used = async {
+            let groups = survey::groups(&*snapshot, Some(stored)).await?;
+            Ok::<_, StoreFault>(
+                is_adopted
+                    || brokers.contains_key(stored)
+                    || groups.iter().any(|it| readers.owner_of(it) == app),
             )
-        } else if is_own {
+        };
+        let remedy = if !is_adopted && (adoptable > 0 || !owner.is_embedded) {
             owner.advice("a broker")
+        } else if adoptable < first.len() && has_used.await? {
+            format!(
+                "keep an embedded broker {stored} in any runtime until they are due, since they cannot be adopted"
+            )
         } else {
             continue;
         };
@@ -138,8 +143,7 @@ pub(crate) async fn find(
             name: owner.name,
             content: "delayed events",
             remedy,
-            has_successor: false,
-            waits: Waits::Delayed,
+            waits: Waits::Patiently,
         });
     }
     Ok(found)

@@ -39,7 +39,7 @@ pub enum AnyBroker {
 /// An external broker, with the state needed to publish and subscribe.
 #[derive(Clone)]
 pub struct External {
-    pub(super) broker: Arc<dyn ExternalBroker>,
+    pub(crate) broker: Arc<dyn ExternalBroker>,
     pub(crate) world: Arc<dyn World>,
     /// The settings that it was built from.
     settings: Arc<str>,

@@ -211,8 +211,7 @@ impl Relay {
         Arc::ptr_eq(&self.broker, &other.broker)
     }
 
-    /// The names of the state stores whose relays have messages of an app in `space`, whether or not they run, each with a topic
-    /// that they are for.
+    /// The names of the state stores whose relays have messages of an app in `space`, whether or not they run.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -220,14 +219,12 @@ impl Relay {
         space: &Space,
         namespace: &str,
         app: &str,
-    ) -> Result<BTreeMap<String, (Waits, String)>, StoreFault> {
+    ) -> Result<BTreeMap<String, Waits>, StoreFault> {
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let start = Self::broker_name(namespace, "");
         let mut queues = Scan::new(&*snapshot, &RELAY_QUEUES, RELAY_QUEUES.range(&()));
         let mut found = BTreeMap::new();
-        while let Some(Row { key: (broker, topic, owner), value: queue, .. }) =
-            queues.next().await?
-        {
+        while let Some(Row { key: (broker, _, owner), value: queue, .. }) = queues.next().await? {
             let Some(store) = broker.strip_prefix(&start) else { continue };
             if owner != app || store.contains('/') {
                 continue;
@@ -236,9 +233,9 @@ impl Relay {
             if let Some(group) = groups.iter().find(|group| group.topic == queue.topic)
                 && let Some(oldest) = group.oldest_event(&*snapshot).await?
             {
-                found.insert(store.to_owned(), (Waits::Since(oldest), topic));
+                found.insert(store.to_owned(), Waits::Since(oldest));
             } else if Delayed::new(space.clone(), &broker).has_messages().await? {
-                found.entry(store.to_owned()).or_insert((Waits::Delayed, topic));
+                found.entry(store.to_owned()).or_insert(Waits::Patiently);
             }
         }
         Ok(found)

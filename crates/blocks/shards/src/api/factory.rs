@@ -2,11 +2,9 @@
 
 use crate::{ShardSettings, Sharded, ShardedComponent, Strategy};
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Component, Issue, Settings};
-use outrigger_server::{
-    Components,
-    factory::{Assembly, Backend, Spec, items},
-};
+use outrigger_server::factory::{Assembly, Backend, Spec, items, unusable};
 use outrigger_state::{
     AnyStore, Encryption, KeyPrefix, Store,
     api::{
@@ -14,8 +12,10 @@ use outrigger_state::{
         factory::{StoreType, actor_store},
     },
 };
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+/// How long a shard that is down holds up a start or a reload.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 const SHARDS_MAX: usize = 64;
 /// What stands before the name under which the embedded store has the keys of a component.
 const EMBEDDED: &str = "embedded:";
@@ -104,6 +104,36 @@ impl StoreType for ShardedType {
         settings.text("shards").and(read_pins(settings).err())
     }
 
+    /// Notes which of its shards actors use directly, and refuses that if their keys have moved.
+    fn verify<'a>(
+        assembly: &'a Assembly<'_>,
+        component: &'a Component,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async {
+            let of_actors =
+                assembly.built.of::<StateComponent>().get(actor_store::name(assembly.declared));
+            let own = assembly.built.of::<ShardedComponent>().get(&component.head.name);
+            let Some((of_actors, own)) = of_actors.zip(own) else { return Ok(()) };
+            let used =
+                own.settings().stores.iter().find(|(.., it)| it.is_same_place(&of_actors.store));
+            let Some((shard, ..)) = used else { return Ok(()) };
+            own.store.shard_of_actors.get_or_init(|| shard.clone());
+            let world = &**assembly.runtime.world();
+            let search = within(
+                world,
+                Deadline::after(world, SEARCH_TIMEOUT),
+                own.store.has_actors_beyond(shard),
+            );
+            if !matches!(search.await, Ok(Ok(true))) {
+                return Ok(());
+            }
+            let why = format!(
+                "actors would use only its shard {shard}, and their state is in others too"
+            );
+            Err(unusable(component, &why).help("give it actorStateStore again, and no other store"))
+        })
+    }
+
     fn open(
         assembly: &mut Assembly<'_>,
         spec: &Spec<'_>,
@@ -187,19 +217,6 @@ fn check_equally_durable(
             format!("{lost} is only in memory, and would lose the keys that it gets from {kept}");
         Err(settings.unusable("shards", &why))
     })
-}
-
-/// Tells each sharded store which of its shards actors use directly.
-pub(crate) fn note_shards_of_actors(built: &Components) {
-    let Some(of_actors) = built.of::<StateComponent>().get(actor_store::among(built)) else {
-        return;
-    };
-    for sharded in built.of::<ShardedComponent>().values() {
-        let mut shards = sharded.settings().stores.iter();
-        if let Some((name, ..)) = shards.find(|(.., it)| it.is_same_place(&of_actors.store)) {
-            sharded.store.shard_of_actors.get_or_init(|| name.clone());
-        }
-    }
 }
 
 /// Refuses a store that has the keys of another's shard, since a move would take them away.

@@ -66,7 +66,7 @@ pub(crate) fn flushers(space: &Space, (app, name): &(String, String)) -> Slots {
     Slots::new(space, "cache flushes", &format!("{app}/{name}"), 1)
 }
 
-fn place_of(store: &AnyStore) -> Option<u64> {
+fn location_hash(store: &AnyStore) -> Option<u64> {
     let AnyStore::External(store) = store else { return None };
     store.location().map(|it| xxhash_rust::xxh3::xxh3_64(it.as_bytes()))
 }
@@ -146,7 +146,7 @@ impl Cache {
                 key,
                 value: PendingWrite {
                     store: store.clone(),
-                    place: place_of(&self.store),
+                    place: location_hash(&self.store),
                     ..PendingWrite::of(change, now)
                 }
                 .encode_record(),
@@ -284,7 +284,6 @@ impl Cache {
             cause,
             failing_since_ms,
             store: self.settings.store.clone(),
-            at_ms: self.space.now().0,
         };
         let store = |tx: Tx| async move {
             tx.put(&FLUSHED, owner, result, None);
@@ -463,7 +462,7 @@ impl PendingWrite {
     pub(crate) fn is_for(&self, name: &str, store: &AnyStore) -> bool {
         self.store.is_empty()
             || self.store == name
-            || self.place.is_some() && self.place == place_of(store)
+            || self.place.is_some() && self.place == location_hash(store)
     }
 
     fn of(change: Change, now: Wall) -> Self {

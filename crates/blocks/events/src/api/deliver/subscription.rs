@@ -24,7 +24,7 @@
 //! The reference implementation dead-letters on the first failure if there is no policy. Three quick retries cost a
 //! second and save a message that met a restart or a lock; a policy with `maxRetries: 0` turns them off.
 
-use crate::{Batch, SubscribeOptions, api::PubsubComponent};
+use crate::{AnyBroker, Batch, SubscribeOptions, api::PubsubComponent};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_resilience::{Backoff, Matching, Retry};
 use outrigger_resources as resources;
@@ -159,7 +159,7 @@ impl Subscription {
         let max_in_flight = match self.bulk {
             // With room for two, one bulk that hangs does not stop all other keys.
             Some(bulk) if component.max_in_flight == 0 => {
-                bulk.max_messages.saturating_mul(2).max(IN_FLIGHT)
+                bulk.max_messages.saturating_mul(2).max(in_flight(component))
             }
             _ => in_flight(component),
         };
@@ -204,7 +204,13 @@ impl Subscription {
 
 /// The in-flight limit of each subscription.
 pub(crate) fn in_flight(component: &PubsubComponent) -> u32 {
-    if component.max_in_flight == 0 { IN_FLIGHT } else { component.max_in_flight }
+    match (component.max_in_flight, &component.broker) {
+        (0, AnyBroker::External(external)) => {
+            external.broker.default_in_flight().unwrap_or(IN_FLIGHT)
+        }
+        (0, AnyBroker::Embedded(_)) => IN_FLIGHT,
+        (limit, _) => limit,
+    }
 }
 
 impl PubsubComponent {

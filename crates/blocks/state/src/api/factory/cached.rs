@@ -3,20 +3,15 @@
 use super::adoption;
 use crate::{
     CacheSettings, Capability,
-    api::{CachedComponent, StateComponent, leftovers::misdirected},
+    api::{CachedComponent, StateComponent},
 };
 use outrigger_command::failure::Failure;
-use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_kernel::BoxFuture;
 use outrigger_resources::{Component, Issue, Settings, spellings};
-use outrigger_server::{
-    Adopts,
-    factory::{Assembly, Backend, Factory, Spec, Stage},
-};
+use outrigger_server::factory::{Assembly, Backend, Factory, Spec, Stage};
 use std::{sync::Arc, time::Duration};
 
 const TYPE: &str = "state.cached";
-/// How long a store that is down holds up a start or a reload.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 const BYTES_DEFAULT: u64 = 64 << 20;
 const BYTES_MIN: usize = 1 << 10;
 const PENDING_DEFAULT: u64 = 1_000_000;
@@ -38,27 +33,12 @@ impl Factory for CacheFactory {
         Stage::Caches
     }
 
-    /// A start checks every cache for this. A reload has to only for one that takes over another's writes.
     fn verify<'a>(
         &self,
         assembly: &'a mut Assembly<'_>,
         spec: Spec<'a>,
     ) -> BoxFuture<'a, Result<(), Failure>> {
-        Box::pin(async move {
-            let cache = assembly.built.of::<CachedComponent>().get(spec.name);
-            let (Some(cache), Some(_)) = (cache, spec.settings.text(Adopts::SETTING)) else {
-                return Ok(());
-            };
-            let world = &**assembly.runtime.world();
-            let search = within(
-                world,
-                Deadline::after(world, SEARCH_TIMEOUT),
-                misdirected(cache, &assembly.built),
-            );
-            let Ok(Ok(Some(leftover))) = search.await else { return Ok(()) };
-            let why = format!("those writes are for another store; {}", leftover.remedy);
-            Err(spec.settings.unusable(Adopts::SETTING, &why).into())
-        })
+        Box::pin(adoption::verify_cache(assembly, spec.component))
     }
 
     fn build(&self, assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<Vec<String>, Failure> {

@@ -24,7 +24,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// What differs between the types of state stores.
-pub trait StoreType: Sync {
+pub trait StoreType: Sync + 'static {
     /// See [`Factory::types`].
     const TYPES: &'static [&'static str];
     /// Whether it is made of other components. Its values then have the form that external stores need.
@@ -38,6 +38,14 @@ pub trait StoreType: Sync {
     /// See [`Factory::check`].
     fn check(_settings: &Settings<'_>) -> Option<Issue> {
         None
+    }
+
+    /// See [`Factory::verify`].
+    fn verify<'a>(
+        _assembly: &'a Assembly<'_>,
+        _component: &'a Component,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// Opens the store, whose keys begin with `prefix`.
@@ -125,7 +133,11 @@ impl<T: StoreType> Factory for StoreFactory<T> {
             ttl_default_seconds: settings.integer("ttlInSeconds", -1..=i64::from(u32::MAX))?,
             outbound: assembly.policy(name, ComponentBlock::Statestore, Direction::Outbound)?,
         };
-        state.outbox = outbox::start(assembly, spec, &state)?;
+        let adopts = adoption::read(assembly, spec)?;
+        state.outbox = outbox::start(assembly, spec, &state, adopts.as_ref())?;
+        if let Some(adopts) = adopts {
+            assembly.built.insert(name.to_owned(), Arc::new(adopts));
+        }
         let capabilities = listed_capabilities(&state, durability);
         assembly.built.insert(name.to_owned(), Arc::new(facts));
         assembly.built.insert(name.to_owned(), Arc::new(state));
@@ -137,7 +149,10 @@ impl<T: StoreType> Factory for StoreFactory<T> {
         assembly: &'a mut Assembly<'_>,
         spec: Spec<'a>,
     ) -> BoxFuture<'a, Result<(), Failure>> {
-        verify(assembly, spec)
+        Box::pin(async move {
+            T::verify(assembly, spec.component).await?;
+            verify(assembly, spec).await
+        })
     }
 }
 
@@ -148,6 +163,7 @@ fn verify<'a>(
 ) -> BoxFuture<'a, Result<(), Failure>> {
     let Spec { component, settings, .. } = spec;
     Box::pin(async move {
+        adoption::verify_store(assembly, component).await?;
         let sqlite_file = dapr_data::unread_sqlite_file(assembly, component, &settings)?;
         dapr_data::report_hidden_data(assembly, component, sqlite_file).await?;
         let allows_unencrypted = settings.switch(encryption::ALLOW_UNENCRYPTED)? == Some(true);

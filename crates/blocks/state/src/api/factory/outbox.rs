@@ -6,7 +6,6 @@
 //! | embedded | in another one, or in another system | a [`Relay`] in the state's store |
 //! | in another system | anywhere | an [`OutboxPublisher`], by a key in that system |
 
-use super::adoption;
 use crate::{
     AnyStore, Encryption, EncryptionError, Feature,
     api::{Outbox, OutboxPublisher, StateComponent},
@@ -32,18 +31,12 @@ pub(super) fn start(
     assembly: &mut Assembly<'_>,
     spec: &Spec<'_>,
     state: &StateComponent,
+    adopts: Option<&Adopts>,
 ) -> Result<Option<Outbox>, Failure> {
     let Spec { name, ref settings, .. } = *spec;
     settings.switch("outboxDiscardWhenMissingState")?;
-    let adopts = adoption::read(assembly, spec)?;
     let (pubsub, topic) = match [PUBSUB, TOPIC].map(|setting| settings.text(setting)) {
         [Some(pubsub), Some(topic)] => (pubsub, topic),
-        _ if adopts.is_some() => {
-            let why = format!(
-                "a state store adopts only the events of an outbox, and needs {PUBSUB} and {TOPIC} for them"
-            );
-            return Err(settings.unusable(Adopts::SETTING, &why).into());
-        }
         [None, None] => return Ok(None),
         [pubsub, _] => {
             let [given, missing] = if pubsub.is_some() { [PUBSUB, TOPIC] } else { [TOPIC, PUBSUB] };
@@ -63,17 +56,25 @@ pub(super) fn start(
         return Ok(Some(outbox));
     };
     let broker = found.broker.clone();
+    let is_in_memory = assembly
+        .built
+        .registered
+        .iter()
+        .any(|it| it.name == pubsub && it.type_name == "pubsub.in-memory");
+    if adopts.is_some() && is_in_memory {
+        return Err(settings
+            .unusable(Adopts::SETTING, "a broker in memory would lose the events")
+            .into());
+    }
     // New events queue up behind adopted ones, under the former name, which keeps their order.
-    let relayed = match (&state.store, &broker, &adopts) {
+    let relayed = match (&state.store, &broker, adopts) {
         (AnyStore::Embedded(store), AnyBroker::Embedded(to), None) if to.is_in(store.space()) => {
             None
         }
         (_, _, Some(Adopts { name, is_embedded: true })) if spec.backend != Backend::Memory => {
             Some((Backend::Engine, &**name))
         }
-        (AnyStore::Embedded(_), ..) => {
-            Some((spec.backend, adopts.as_ref().map_or(name, |it| &it.name)))
-        }
+        (AnyStore::Embedded(_), ..) => Some((spec.backend, adopts.map_or(name, |it| &it.name))),
         (AnyStore::External(_), ..) => None,
     };
     if let Some(queue) = relayed {
@@ -81,7 +82,7 @@ pub(super) fn start(
         outbox.relay = Some(relay(assembly, spec, queue, (broker.clone(), topic), cipher)?);
     }
     if let AnyStore::External(store) = &state.store {
-        let queue = adopts.as_ref().filter(|it| !it.is_embedded).map_or(name, |it| &it.name);
+        let queue = adopts.filter(|it| !it.is_embedded).map_or(name, |it| &it.name);
         outbox.publisher = Some(OutboxPublisher::start(
             (Arc::clone(store), state.encryption.clone()),
             (broker, topic.to_owned()),

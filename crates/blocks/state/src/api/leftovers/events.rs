@@ -4,14 +4,15 @@ use crate::{
     AnyStore, ExternalStore, GetError,
     api::{
         StateComponent,
-        outbox_publisher::{oldest_records, place_of},
+        outbox_publisher::{has_heartbeats, oldest_records, place_of},
+        pending::stored_name,
         queues::{publishers, relays},
     },
     tables::OPEN_OUTBOXES,
 };
 use futures_util::future::join_all;
-use outrigger_events::Relay;
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_events::{Relay, api::PubsubComponent};
+use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_server::{Adopts, Components, Host, Leftover, Waits};
 use outrigger_work::Scan;
@@ -35,13 +36,13 @@ pub(super) async fn embedded(
         let name = Relay::broker_name(&host.namespace, store);
         !relays(components).any(|(_, relay)| relay.name() == name && relay.is_in(space))
     });
-    let leftover = |(name, (waits, topic)): (String, _)| Leftover {
-        remedy: Adopts { name: name.clone(), is_embedded: true }
-            .advice("a state store that has an outbox"),
-        name,
-        content: CONTENT,
-        has_successor: has_outbox_for(components, Some(&topic)),
-        waits,
+    let leftover = |(name, waits)| {
+        leftover(
+            components,
+            Adopts { name, is_embedded: true },
+            "a state store that has an outbox",
+            waits,
+        )
     };
     Ok(waiting.into_iter().map(leftover).collect())
 }
@@ -71,16 +72,14 @@ pub(super) async fn external(
         if is_whole {
             found.retain(|(_, known), _| known != place);
         }
-        found.extend(
-            oldest.into_iter().map(|(name, time)| ((name, place.clone()), Waits::Since(time))),
-        );
+        found.extend(oldest.into_iter().map(|(name, waits)| ((name, place.clone()), waits)));
     }
     let leftover = |(address, waits): (Address, _)| {
-        let has_successor = has_outbox_for(components, topics.get(&address));
+        let topic = topics.get(&address).map_or("their topic", String::as_str);
         let (name, place) = address;
-        let heir = format!("a state store that has an outbox and directly uses {place}");
-        let remedy = Adopts { name: name.clone(), is_embedded: false }.advice(&heir);
-        Leftover { name, content: CONTENT, remedy, has_successor, waits }
+        let heir =
+            format!("a state store that has an outbox for {topic} and directly uses {place}");
+        leftover(components, Adopts { name, is_embedded: false }, &heir, waits)
     };
     Ok(found.into_iter().map(leftover).collect())
 }
@@ -104,20 +103,19 @@ fn searchable(components: &Components) -> BTreeMap<String, Arc<dyn ExternalStore
     found
 }
 
-/// The names whose records in `store` nobody here publishes, each with its oldest; and whether all of the store has answered.
+/// The names whose records in `store` nobody here publishes, and whether all of the store was searched.
 async fn search(
     store: &dyn ExternalStore,
     host: &Host,
     components: &Components,
-) -> Result<(Vec<(String, Wall)>, bool), GetError> {
+) -> Result<(Vec<(String, Waits)>, bool), GetError> {
     let lost = match store.shards() {
         Some(shards) => shards.unreachable().await,
         None => BTreeSet::new(),
     };
     let mut left = Vec::new();
-    'names: for (name, (time, key)) in
-        oldest_records(store, &lost, &host.namespace, &host.app_id).await?
-    {
+    let (oldest, is_all) = oldest_records(store, &lost, &host.namespace, &host.app_id).await?;
+    'names: for (name, (time, key)) in oldest {
         let namesakes =
             Vec::from_iter(publishers(components).map(|(_, it)| it).filter(|it| it.name() == name));
         for publisher in namesakes {
@@ -126,9 +124,10 @@ async fn search(
                 continue 'names;
             }
         }
-        left.push((name, time));
+        let is_served = has_heartbeats(store, host, &name).await;
+        left.push((name, if is_served { Waits::Elsewhere } else { Waits::Since(time) }));
     }
-    Ok((left, lost.is_empty()))
+    Ok((left, is_all && lost.is_empty()))
 }
 
 /// The outboxes that have not ended empty and that no component has now, with their topics.
@@ -150,9 +149,18 @@ async fn unserved_outboxes(
     Ok(unserved)
 }
 
-/// If the `topic` is not known, any outbox may be for it.
-fn has_outbox_for(components: &Components, topic: Option<&String>) -> bool {
-    let mut outboxes =
-        components.of::<StateComponent>().values().filter_map(|it| it.outbox.as_ref());
-    outboxes.any(|outbox| topic.is_none_or(|topic| *topic == outbox.topic))
+fn leftover(components: &Components, former: Adopts, heir: &str, waits: Waits) -> Leftover {
+    let stores = components.of::<StateComponent>().values();
+    let outboxes = stores
+        .filter(|it| stored_name(components, &it.name) == former.name)
+        .filter_map(|it| it.outbox.as_ref());
+    let missing = outboxes
+        .map(|it| &it.pubsub)
+        .find(|name| !components.of::<PubsubComponent>().contains_key(*name));
+    let (remedy, waits) = match missing {
+        // Its transactions fail meanwhile, so nothing overtakes the events.
+        Some(broker) => (format!("give the app the broker {broker}"), Waits::Patiently),
+        None => (former.advice(heir), waits),
+    };
+    Leftover { name: former.name, content: CONTENT, remedy, waits }
 }

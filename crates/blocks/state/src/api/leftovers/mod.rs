@@ -1,6 +1,7 @@
-//! Finds the outbox events and pending writes of an app that none of its components passes on.
+//! Finds the outbox events, pending writes and semantic locks of an app that none of its components serves.
 
 mod events;
+pub(super) mod locks;
 mod writes;
 
 pub(super) use writes::misdirected;
@@ -19,5 +20,6 @@ pub(crate) async fn find(
     let mut found = writes::find(space, host, components).await?;
     found.extend(events::embedded(space, host, components).await?);
     found.extend(events::external(space, host, components, deadline).await?);
+    found.extend(locks::find(space, &host.namespace, &host.app_id, components).await?);
     Ok(found)
 }

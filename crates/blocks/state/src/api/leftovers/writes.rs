@@ -2,21 +2,18 @@
 
 use crate::{
     CacheSettings,
-    api::{CachedComponent, StateComponent, queues::caches},
-    cache::{backlog, flushers},
+    api::{CachedComponent, StateComponent},
+    cache::flushers,
     tables::{PENDING, PendingWrite, WRITTEN},
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
 use outrigger_server::{Adopts, Components, Host, Leftover, Waits};
 use outrigger_work::{Limit, Row, Scan};
-use std::time::Duration;
 
 const CONTENT: &str = "pending writes";
 /// How many pending writes of a cache are looked at.
 const SAMPLE: Limit = Limit { rows: 100, bytes: 1 << 20 };
-/// A running cache that has flushed within this time is taken to write back still: twice the longest `flushInterval`.
-const ONGOING_FOR: Duration = Duration::from_secs(120);
 
 pub(super) async fn find(
     space: &Space,
@@ -31,7 +28,7 @@ pub(super) async fn find(
             components.of::<CachedComponent>().values().find(|it| it.settings().owner == owner);
         found.extend(match cache {
             Some(cache) => misdirected(cache, components).await?,
-            None => without_cache(space, &*snapshot, owner, components).await?,
+            None => without_cache(space, &*snapshot, owner).await?,
         });
     }
     Ok(found)
@@ -51,7 +48,7 @@ pub(in crate::api) async fn misdirected(
             name: name.clone(),
             content: CONTENT,
             remedy: format!("let the cache name the store {} until they are flushed", write.store),
-            has_successor: true,
+
             waits: Waits::Since(Wall(write.at_ms)),
         }
     }))
@@ -61,28 +58,18 @@ async fn without_cache(
     space: &Space,
     snapshot: &dyn Snapshot,
     owner: (String, String),
-    components: &Components,
 ) -> Result<Option<Leftover>, StoreFault> {
-    let (_, name) = &owner;
-    let leftover = |store: &str, has_successor, waits| {
-        let store = if store.is_empty() { "their store" } else { store };
-        let heir = format!("a cache of {store}; they then replace what was saved without it");
-        let remedy = Adopts { name: name.clone(), is_embedded: false }.advice(&heir);
-        Leftover { name: name.clone(), content: CONTENT, remedy, has_successor, waits }
-    };
-    // In a rolling rename the queue is empty most of the time, and yet its next flush would replace the successor's newer write.
-    let (_, flushed) = backlog(snapshot, &owner).await?;
-    if space.now().since(Wall(flushed.at_ms)) < ONGOING_FOR
-        && caches(components).any(|(_, cache)| cache.store == flushed.store)
-        && flushers(space, &owner).has_members().await
-    {
-        return Ok(Some(leftover(&flushed.store, true, Waits::Ongoing)));
-    }
     let oldest = sample(snapshot, &owner).await?.into_iter().min_by_key(|write| write.at_ms);
-    Ok(oldest.map(|write| {
-        let has_successor =
-            caches(components).any(|(_, cache)| would_flush(cache, &write, components));
-        leftover(&write.store, has_successor, Waits::Since(Wall(write.at_ms)))
+    let Some(write) = oldest else { return Ok(None) };
+    let is_served = flushers(space, &owner).member_count().await > 0;
+    let (_, name) = owner;
+    let store = if write.store.is_empty() { "their store" } else { &write.store };
+    let heir = format!("a cache of {store}; they then replace what was saved without it");
+    Ok(Some(Leftover {
+        remedy: Adopts { name: name.clone(), is_embedded: false }.advice(&heir),
+        name,
+        content: CONTENT,
+        waits: if is_served { Waits::Elsewhere } else { Waits::Since(Wall(write.at_ms)) },
     }))
 }
 

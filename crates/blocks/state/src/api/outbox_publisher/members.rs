@@ -5,9 +5,10 @@
 //! compared. The oldest member publishes the records of publishers that are not listed. A publisher that was removed, as
 //! after a pause, forgets its records and joins under a new name.
 
-use super::Shared;
-use crate::{ApplyError, Change, Delete, Set};
+use super::{Shared, record::scope};
+use crate::{ApplyError, Change, Delete, ExternalStore, Set, StoredKey};
 use outrigger_keyspace::StoreFault;
+use outrigger_server::Host;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -48,9 +49,26 @@ impl Members {
     }
 }
 
+fn members_key(app: &str, scope: &str) -> String {
+    StoredKey::Outbox { shard_prefix: None, app, name: &format!("publishers{scope}") }.to_string()
+}
+
+/// Whether a publisher of `component` is seen to run. It may share nothing else with this runtime.
+pub(in crate::api) async fn has_heartbeats(
+    store: &dyn ExternalStore,
+    host: &Host,
+    component: &str,
+) -> bool {
+    let keys = [members_key(&host.app_id, &scope(&host.namespace, component))];
+    let read = || async { Some(store.get_many(&keys).await.ok()?.pop()??.data) };
+    let Some(before) = read().await else { return false };
+    host.world.sleep(2 * HEARTBEAT).await;
+    read().await.is_some_and(|after| after != before)
+}
+
 impl Shared {
     fn members_key(&self) -> String {
-        format!("{}publishers{}", self.prefix, self.scope)
+        members_key(&self.app, &self.scope)
     }
 
     /// The list, and its etag if it is stored.

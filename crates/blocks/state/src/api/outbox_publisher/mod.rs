@@ -33,6 +33,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 
+pub(super) use members::has_heartbeats;
 pub(super) use record::oldest_records;
 pub(super) use registry::place_of;
 

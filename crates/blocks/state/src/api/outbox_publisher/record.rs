@@ -95,13 +95,14 @@ fn split(key: &str) -> Option<(Wall, u32, &str)> {
     Some((time, u32::from_str_radix(digits.get(16..24)?, 16).ok()?, rest))
 }
 
-/// For each component of an app that has records in `store`, the time and the key of the oldest. `lost` shards are left out.
+/// For each component of an app that has records in `store`, the time and the key of the oldest; and whether it has read all.
+/// `lost` shards are left out.
 pub(in crate::api) async fn oldest_records(
     store: &dyn ExternalStore,
     lost: &BTreeSet<String>,
     namespace: &str,
     app: &str,
-) -> Result<BTreeMap<String, (Wall, String)>, GetError> {
+) -> Result<(BTreeMap<String, (Wall, String)>, bool), GetError> {
     let prefix = StoredKey::Outbox { shard_prefix: None, app, name: "" }.to_string();
     let start = scope(namespace, "");
     let parse = |key: &str| {
@@ -127,7 +128,7 @@ pub(in crate::api) async fn oldest_records(
         }
         after = page.next;
         if after.is_none() || seen >= SEARCHED_MAX {
-            return Ok(oldest);
+            return Ok((oldest, after.is_none()));
         }
     }
 }

@@ -118,7 +118,7 @@ impl Copy<'_> {
     fn has_value(&self, entry: &Listed, stored: &Item) -> Result<bool, Failure> {
         let found = decrypt(self.target, &self.args.to, &entry.key, stored.clone())?;
         let json = |data| serde_json::from_slice::<Value>(data).ok();
-        Ok(is_same_value(&entry.item.data, &found.data)
+        Ok(Json::is_same(&entry.item.data, &found.data)
             || json(&entry.item.data)
                 .zip(json(&found.data))
                 .is_some_and(|(one, other)| is_respelt(&one, &other)))
@@ -291,13 +291,7 @@ fn too_busy(target: &str) -> Failure {
 
 /// Whether two items are equivalent. Some stores have no content types.
 fn is_same(one: &Item, other: &Item) -> bool {
-    is_close(one.expires_at, other.expires_at) && is_same_value(&one.data, &other.data)
-}
-
-/// Some stores reformat JSON.
-fn is_same_value(one: &[u8], other: &[u8]) -> bool {
-    let json = |data| serde_json::from_slice::<Json>(data).ok();
-    one == other || json(one).is_some_and(|value| Some(value) == json(other))
+    is_close(one.expires_at, other.expires_at) && Json::is_same(&one.data, &other.data)
 }
 
 /// Whether they differ at most in how numbers are written: PostgreSQL stores `1e3` as `1000`.
