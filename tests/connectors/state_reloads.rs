@@ -259,15 +259,15 @@ fn every_acknowledged_write_arrives_through_random_changes_and_a_kill() -> Resul
 }
 
 #[test]
-fn a_store_is_renamed_only_with_the_locks_of_its_sagas() -> Result<()> {
+fn a_store_is_not_renamed_while_sagas_hold_locks_in_it() -> Result<()> {
     let redis = Redis::start(&[])?;
-    let files = |name, more: &[_]| {
+    let files = |name| {
         let cache = component("statestore", "state.cached", "v1", &[("store", name)]);
-        [redis_component(name, "state.redis", &redis.address(), more), cache].join("\n---\n")
+        [redis_component(name, "state.redis", &redis.address(), &[]), cache].join("\n---\n")
     };
     let node = Start::sidecar("shop")
         .resource("saga.yaml", crate::state_stacks::SAGA)
-        .resource("db.yaml", &files("old", &[]))
+        .resource("db.yaml", &files("old"))
         .ready()?;
     let change = json!([{"key": "held", "value": 1, "metadata": {"onPending": "fail"}}]);
     let is_locked = || {
@@ -276,11 +276,8 @@ fn a_store_is_renamed_only_with_the_locks_of_its_sagas() -> Result<()> {
     };
     node.post("/v1.0-alpha1/sagas/hold/start", &json!({}))?;
     eventually("the lock", || is_locked().then_some(()));
-    node.home.write("resources/db.yaml", &files("new", &[]))?;
+    node.home.write("resources/db.yaml", &files("new"))?;
     until_logged(&node, "locks of sagas", 1);
-    ensure!(is_locked());
-    node.home.write("resources/db.yaml", &files("new", &[("adopts", "old")]))?;
-    until_logged(&node, "resources reloaded", 1);
     ensure!(is_locked());
     Ok(())
 }

@@ -165,7 +165,8 @@ fn events_in_a_store_that_becomes_a_shard_stop_the_start() -> Result<()> {
 }
 
 #[test]
-fn beside_a_running_cache_a_runtime_starts_without_one_but_not_with_another_name() -> Result<()> {
+fn beside_a_running_cache_a_runtime_starts_without_one_but_a_strict_one_not_with_another_name()
+-> Result<()> {
     let mut system = System::new()?;
     let store = system.in_redis("db", &[]);
     let with_cache = |name| {
@@ -180,7 +181,12 @@ fn beside_a_running_cache_a_runtime_starts_without_one_but_not_with_another_name
     wait::within(wait::SOON * 4, "the flush", || {
         (running.get("/v1.0/state/db/k").ok()?.json() == 1).then_some(())
     });
-    let refusal = system.start(&with_cache("new")).ready().err().context("it has started")?;
+    let refusal = system
+        .start(&with_cache("new"))
+        .switch("--strict-resources")
+        .ready()
+        .err()
+        .context("it has started")?;
     ensure!(format!("{refusal:#}").contains("write back to its store as old"), "{refusal:#}");
     system.store.kill();
     ensure!(save()?.status == 204);
@@ -194,4 +200,15 @@ fn reminders_of_dapr_are_reported() -> Result<()> {
     let node = system.start(&system.in_redis("db", &[("actorStateStore", "true")])).ready()?;
     wait::within(wait::SOON, "the warning", || node.log().find("does not fire them"));
     Ok(())
+}
+
+#[test]
+fn events_of_a_crashed_runtime_are_found_without_its_data_folder() -> Result<()> {
+    let mut system = System::new()?;
+    system.broker.kill();
+    let mut node = system.start(&system.in_redis("old", &OUTBOX)).ready()?;
+    ensure!(transact(&node, "old", 4_711));
+    node.kill()?;
+    system.data = Folder::new("fresh")?;
+    system.refuses(&system.in_redis("new", &OUTBOX), "old")
 }

@@ -1,6 +1,6 @@
 //! Work that earlier files have left behind: refuses a start that would overtake it, and lists it as a problem.
 
-use crate::{Node, blocks::BLOCKS, check::Strictness, resources::Loaded};
+use crate::{Node, blocks::BLOCKS, resources::Loaded};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::Registry;
@@ -63,7 +63,7 @@ pub(crate) fn is_revoked(name: &str, components: &Components, loaded: &Loaded) -
 /// Fails if work is due that neither `components` nor any other runtime would pass on.
 ///
 /// Beside other runtimes of the app, a rename cannot be told from a canary that has one more component. To keep this runtime out
-/// would then turn the outage of a broker into that of the app, so only strict resources do that.
+/// would then turn the outage of a broker into that of the app.
 pub(crate) async fn refuse_start(
     node: &Node,
     host: &Arc<Host>,
@@ -75,8 +75,7 @@ pub(crate) async fn refuse_start(
         |it: &Leftover| it.waits != Waits::Patiently && !is_revoked(&it.name, components, loaded);
     let is_due = |it: &Leftover| matches!(it.waits, Waits::Since(_)) && is_suspect(it);
     let (first, _) = search(host, components, FIRST_SEARCH).await;
-    let is_strict = matches!(node.settings.strictness, Strictness::Strict);
-    if !first.iter().any(is_suspect) || !is_strict && runs_elsewhere(node, host).await {
+    if !first.iter().any(is_suspect) || runs_elsewhere(node, host).await {
         return Ok(());
     }
     let began = world.wall();

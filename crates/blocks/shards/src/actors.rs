@@ -44,17 +44,21 @@ impl Sharded {
         Ok(false)
     }
 
-    /// Whether the map has taken keys of actors to other shards than `own`.
-    pub(crate) async fn has_actors_beyond(&self, own: &str) -> Result<bool, GetError> {
-        let Some((map, _)) = self.fetch(own).await?.filter(|(map, _)| map.places_actors) else {
-            return Ok(false);
+    /// Whether the map may have taken keys of actors to other shards than `own`. Each shard has `time` to tell.
+    pub(crate) async fn may_have_actors_beyond(&self, own: &str, time: Duration) -> bool {
+        // A store that is down does not stop a start.
+        let Ok(Some((map, _))) = self.in_time(time, own, self.fetch(own)).await else {
+            return false;
         };
-        for shard in map.shards {
-            if shard.name != own && self.has_actors(&shard.name).await? {
-                return Ok(true);
+        for shard in &map.shards {
+            if map.places_actors
+                && shard.name != own
+                && self.in_time(time, &shard.name, self.has_actors(&shard.name)).await != Ok(false)
+            {
+                return true;
             }
         }
-        Ok(false)
+        false
     }
 
     /// Refuses a change that would take the keys of actors away from them, or leave them in a store that is about to be retired.

@@ -46,10 +46,7 @@ const STATE: &[MetadataKey] = &[
         "encryptOutbox",
         "whether events are encrypted while they wait for another system's broker",
     ),
-    used(
-        "adopts",
-        "the former component whose outbox events, pending writes or semantic locks it takes over",
-    ),
+    used("adopts", "the former component whose outbox events or pending writes it passes on"),
     embedded("durability", "`flush` (the default) or `relaxed`"),
     used("actorStateStore", "whether actors keep their state here, and not in `statestore`"),
     no_effect(

@@ -2,7 +2,7 @@
 
 use crate::{ShardSettings, Sharded, ShardedComponent, Strategy};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_kernel::BoxFuture;
 use outrigger_resources::{Component, Issue, Settings};
 use outrigger_server::factory::{Assembly, Backend, Spec, items, unusable};
 use outrigger_state::{
@@ -118,13 +118,7 @@ impl StoreType for ShardedType {
                 own.settings().stores.iter().find(|(.., it)| it.is_same_place(&of_actors.store));
             let Some((shard, ..)) = used else { return Ok(()) };
             own.store.shard_of_actors.get_or_init(|| shard.clone());
-            let world = &**assembly.runtime.world();
-            let search = within(
-                world,
-                Deadline::after(world, SEARCH_TIMEOUT),
-                own.store.has_actors_beyond(shard),
-            );
-            if !matches!(search.await, Ok(Ok(true))) {
+            if !own.store.may_have_actors_beyond(shard, SEARCH_TIMEOUT).await {
                 return Ok(());
             }
             let why = format!(

@@ -9,7 +9,7 @@ use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, StoreFault, limits};
 use outrigger_resources::spellings::url;
 use outrigger_server::{
-    Adopts, Components, Host,
+    Host,
     errors::{Fault, malformed},
     names, storage_name,
 };
@@ -75,8 +75,7 @@ pub fn marks(
     keys: &[String],
     saga: &str,
 ) -> Result<(Vec<Bytes>, Bytes), Fault> {
-    let components = host.components.load();
-    let (found, _) = super::operation::components_of(&components, store)?;
+    let (found, _) = super::operation::components_of(&host.components.load(), store)?;
     let store = &*found.name;
     let (app, namespace) = match app.split_once('.') {
         Some((app, named)) if storage_name(named, app) != storage_name(&host.namespace, app) => {
@@ -87,8 +86,7 @@ pub fn marks(
     let stored = keys.iter().map(|key| {
         let physical = found.prefix.physical(app, namespace, store, key);
         let physical = physical.map_err(|why| malformed(&format!("the key {key:?}: {why}")))?;
-        mark_key(namespace, stored_name(&components, store), &physical)
-            .ok_or_else(|| malformed("a key is too long"))
+        mark_key(namespace, store, &physical).ok_or_else(|| malformed("a key is too long"))
     });
     let mark = Mark { app: host.app_id.to_string(), saga: saga.to_owned() };
     Ok((stored.collect::<Result<_, _>>()?, mark.encode_record()))
@@ -99,11 +97,6 @@ pub fn marks(
 pub fn marked_by(value: Bytes) -> String {
     let Mark { app, saga } = MARKS.decode(value).unwrap_or_default();
     format!("the saga {saga} of {app}")
-}
-
-/// The name under which `store` keeps its marks and its waiting work: the one that it adopts, or else its own.
-pub(super) fn stored_name<'a>(components: &'a Components, store: &'a str) -> &'a str {
-    components.of::<Adopts>().get(store).map_or(store, |former| &former.name)
 }
 
 /// `None` for a key that is too long to be marked.

@@ -1,18 +1,13 @@
-//! The entry `adopts` of a state store or a cache.
+//! The entry `adopts` of a state store or a cache, and the renames that need it or that it cannot cover.
 
 use super::{
     is_cache,
     outbox::{PUBSUB, TOPIC},
 };
 use crate::{
-    api::{
-        CachedComponent, StateComponent,
-        leftovers::{locks, misdirected},
-        pending::stored_name,
-        queues::caches,
-    },
+    api::{CachedComponent, StateComponent, leftovers::misdirected, queues::caches},
     cache::{backlog, flushers},
-    tables::WRITTEN,
+    tables::{MARKS, WRITTEN},
 };
 use outrigger_command::failure::Failure;
 use outrigger_kernel::{Deadline, within};
@@ -21,9 +16,10 @@ use outrigger_resources::{Component, Issue};
 use outrigger_server::{
     Adopts,
     factory::{Assembly, Backend, Spec, unusable},
+    storage_name,
 };
-use outrigger_work::{LEASE, Scan};
-use std::time::Duration;
+use outrigger_work::Scan;
+use std::{sync::Arc, time::Duration};
 
 /// How long a store that is down holds up a start or a reload.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,8 +33,7 @@ pub(super) fn read(assembly: &Assembly<'_>, spec: &Spec<'_>) -> Result<Option<Ad
         if is_cache(own) {
             return is_cache(other);
         }
-        own.entry(TOPIC).is_some()
-            && other.entry(TOPIC).is_some()
+        other.entry(TOPIC).is_some()
             && [PUBSUB, TOPIC].iter().any(|entry| other.literal(entry) != own.literal(entry))
     };
     let mut others = assembly.declared.iter().filter(|other| other.head.name != spec.name);
@@ -65,58 +60,66 @@ pub(super) async fn verify_store(
     else {
         return Ok(());
     };
-    let same =
-        previous.of::<StateComponent>().values().filter(|it| it.store.is_same_place(&own.store));
-    let mut former = Vec::from_iter(same.map(|it| stored_name(previous, &it.name)));
-    former.retain(|former| {
-        !assembly.declared.iter().any(|it| !is_cache(it) && has_or_adopts(it, former))
-    });
-    if former.is_empty() {
+    let is_gone = |old: &&Arc<StateComponent>| !assembly.names_in_files.contains(&&*old.name);
+    let mut gone = previous.of::<StateComponent>().values().filter(is_gone);
+    let Some(former) = gone.find(|old| old.store.is_same_place(&own.store)) else { return Ok(()) };
+    if previous.of::<StateComponent>().contains_key(name) {
         return Ok(());
     }
-    let Ok(space) = assembly.runtime.space(Backend::Engine) else { return Ok(()) };
+    let has_marks = async {
+        let snapshot = assembly
+            .runtime
+            .space(Backend::Engine)
+            .ok()?
+            .snapshot(Level::Linearizable)
+            .await
+            .ok()?;
+        let marks = MARKS.range(&(storage_name(assembly.namespace, &former.name),));
+        Some(Scan::new(&*snapshot, &MARKS, marks).next().await.ok()?.is_some())
+    };
     let world = &**assembly.runtime.world();
-    let search = locks::find(&space, assembly.namespace, assembly.app_id, &assembly.built);
-    let found = within(world, Deadline::after(world, SEARCH_TIMEOUT), search).await;
-    match found.into_iter().flatten().flatten().find(|it| former.contains(&&*it.name)) {
-        Some(held) => Err(unusable(component, &held).help(held.remedy)),
-        None => Ok(()),
+    if !matches!(
+        within(world, Deadline::after(world, SEARCH_TIMEOUT), has_marks).await,
+        Ok(Some(true))
+    ) {
+        return Ok(());
     }
+    let why = format!("the locks of sagas on its keys are held under the name {}", former.name);
+    Err(unusable(component, &why).help("keep that name until those sagas have ended"))
 }
 
-/// Refuses a cache that adopts the writes for another store, or that should adopt and does not.
+/// Refuses a cache that adopts the writes for another store, and warns of one that seems to be renamed without adopting.
 pub(super) async fn verify_cache(
-    assembly: &Assembly<'_>,
+    assembly: &mut Assembly<'_>,
     component: &Component,
 ) -> Result<(), Failure> {
     let Some(cache) = assembly.built.of::<CachedComponent>().get(&component.head.name) else {
         return Ok(());
     };
     let world = &**assembly.runtime.world();
-    let due = || Deadline::after(world, SEARCH_TIMEOUT);
-    if component.entry(Adopts::SETTING).is_some() {
-        let Ok(Ok(Some(leftover))) =
-            within(world, due(), misdirected(cache, &assembly.built)).await
-        else {
-            return Ok(());
-        };
+    let due = Deadline::after(world, SEARCH_TIMEOUT);
+    if component.entry(Adopts::SETTING).is_some()
+        && let Ok(Ok(Some(leftover))) =
+            within(world, due, misdirected(cache, &assembly.built)).await
+    {
         return Err(unusable(component, &"the writes that it adopts are for another store")
             .help(leftover.remedy));
     }
-    let search = || within(world, due(), running_predecessor(assembly, cache));
-    if !cache.settings().writes_back || !matches!(search().await, Ok(Ok(Some(_)))) {
+    let Ok(Ok(Some(name))) = within(world, due, running_predecessor(assembly, cache)).await else {
         return Ok(());
-    }
-    // A runtime that has crashed counts as running until its lease ends.
-    world.sleep(LEASE).await;
-    let Ok(Ok(Some(name))) = search().await else { return Ok(()) };
+    };
     let why = format!(
-        "other runtimes write back to its store as {name}, and their flushes would replace its newer writes"
+        "other runtimes may write back to its store as {name}, and their flushes would replace its newer writes"
     );
-    Err(unusable(component, &why).help(Adopts { name, is_embedded: false }.advice("it")))
+    let advice = Adopts { name, is_embedded: false }.advice("it");
+    assembly.warn_or_refuse(
+        component,
+        &why,
+        format!("if it is that cache with a new name, {advice}"),
+    )
 }
 
-/// If `cache` is new: the name of a cache of its store that these files lack, and that other runtimes flush. That is a rolling rename.
+/// If `cache` is new: the name of a cache of its store that these files lack, and that other runtimes flush.
 async fn running_predecessor(
     assembly: &Assembly<'_>,
     cache: &CachedComponent,
@@ -131,13 +134,16 @@ async fn running_predecessor(
     if was_here(&own.owner) || used.iter().any(|row| row.key == own.owner) {
         return Ok(None);
     }
+    // A store that these files lack may have been renamed too.
+    let is_other_store =
+        |name: &str| name != own.store && assembly.built.of::<StateComponent>().contains_key(name);
     for row in used {
         let (_, name) = &row.key;
+        let own_members = usize::from(was_here(&row.key));
         let (_, flushed) = backlog(&*snapshot, &row.key).await?;
         if !assembly.declared.iter().any(|it| is_cache(it) && has_or_adopts(it, name))
-            && (flushed.store.is_empty() || flushed.store == own.store)
-            && flushers(&cache.space, &row.key).member_count().await
-                > usize::from(was_here(&row.key))
+            && !is_other_store(&flushed.store)
+            && flushers(&cache.space, &row.key).member_count().await > own_members
         {
             return Ok(Some(name.clone()));
         }

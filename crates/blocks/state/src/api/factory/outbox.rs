@@ -37,6 +37,12 @@ pub(super) fn start(
     settings.switch("outboxDiscardWhenMissingState")?;
     let (pubsub, topic) = match [PUBSUB, TOPIC].map(|setting| settings.text(setting)) {
         [Some(pubsub), Some(topic)] => (pubsub, topic),
+        _ if adopts.is_some() => {
+            let why = format!(
+                "a state store adopts only the events of an outbox, and needs {PUBSUB} and {TOPIC} for them"
+            );
+            return Err(settings.unusable(Adopts::SETTING, &why).into());
+        }
         [None, None] => return Ok(None),
         [pubsub, _] => {
             let [given, missing] = if pubsub.is_some() { [PUBSUB, TOPIC] } else { [TOPIC, PUBSUB] };

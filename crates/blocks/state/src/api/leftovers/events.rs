@@ -5,14 +5,13 @@ use crate::{
     api::{
         StateComponent,
         outbox_publisher::{has_heartbeats, oldest_records, place_of},
-        pending::stored_name,
         queues::{publishers, relays},
     },
     tables::OPEN_OUTBOXES,
 };
 use futures_util::future::join_all;
 use outrigger_events::{Relay, api::PubsubComponent};
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_server::{Adopts, Components, Host, Leftover, Waits};
 use outrigger_work::Scan;
@@ -67,12 +66,20 @@ pub(super) async fn external(
             .values()
             .map(|store| within(&*host.world, deadline, search(&**store, host, components))),
     );
-    for (place, result) in stores.keys().zip(join_all(searches).await) {
+    for ((place, store), result) in stores.iter().zip(join_all(searches).await) {
         let Ok(Ok((oldest, is_whole))) = result else { continue };
         if is_whole {
             found.retain(|(_, known), _| known != place);
         }
-        found.extend(oldest.into_iter().map(|(name, waits)| ((name, place.clone()), waits)));
+        for (name, time) in oldest {
+            let is_served = within(&*host.world, deadline, has_heartbeats(&**store, host, &name))
+                .await
+                .unwrap_or(false);
+            found.insert(
+                (name, place.clone()),
+                if is_served { Waits::Elsewhere } else { Waits::Since(time) },
+            );
+        }
     }
     let leftover = |(address, waits): (Address, _)| {
         let topic = topics.get(&address).map_or("their topic", String::as_str);
@@ -108,7 +115,7 @@ async fn search(
     store: &dyn ExternalStore,
     host: &Host,
     components: &Components,
-) -> Result<(Vec<(String, Waits)>, bool), GetError> {
+) -> Result<(Vec<(String, Wall)>, bool), GetError> {
     let lost = match store.shards() {
         Some(shards) => shards.unreachable().await,
         None => BTreeSet::new(),
@@ -124,8 +131,7 @@ async fn search(
                 continue 'names;
             }
         }
-        let is_served = has_heartbeats(store, host, &name).await;
-        left.push((name, if is_served { Waits::Elsewhere } else { Waits::Since(time) }));
+        left.push((name, time));
     }
     Ok((left, is_all && lost.is_empty()))
 }
@@ -150,10 +156,11 @@ async fn unserved_outboxes(
 }
 
 fn leftover(components: &Components, former: Adopts, heir: &str, waits: Waits) -> Leftover {
+    let queue_of =
+        |store: &str| components.of::<Adopts>().get(store).map_or(store, |it| &it.name).to_owned();
     let stores = components.of::<StateComponent>().values();
-    let outboxes = stores
-        .filter(|it| stored_name(components, &it.name) == former.name)
-        .filter_map(|it| it.outbox.as_ref());
+    let outboxes =
+        stores.filter(|it| queue_of(&it.name) == former.name).filter_map(|it| it.outbox.as_ref());
     let missing = outboxes
         .map(|it| &it.pubsub)
         .find(|name| !components.of::<PubsubComponent>().contains_key(*name));

@@ -1,7 +1,7 @@
 //! Finds the outbox events, pending writes and semantic locks of an app that none of its components serves.
 
 mod events;
-pub(super) mod locks;
+mod locks;
 mod writes;
 
 pub(super) use writes::misdirected;

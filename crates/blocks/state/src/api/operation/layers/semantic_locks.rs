@@ -1,10 +1,7 @@
 //! The layer that lets a request wait or fail while a saga has marked one of its keys as pending.
 
 use super::{Commit, Items, Layer, Read, StateStore};
-use crate::{
-    Change,
-    api::{codes, pending::stored_name},
-};
+use crate::{Change, api::codes};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_server::errors::Fault;
@@ -60,8 +57,6 @@ fn pass<'a>(
     physical: Vec<&'a str>,
     deadline: Deadline,
 ) -> BoxFuture<'a, Result<(Vec<Bytes>, bool), Fault>> {
-    Box::pin(async move {
-        let name = stored_name(&store.host.components.load(), &store.component.name).to_owned();
-        store.pending.pass(store.host, (&name, store.space()), &physical, deadline).await
-    })
+    let place = (&*store.component.name, store.space());
+    Box::pin(async move { store.pending.pass(store.host, place, &physical, deadline).await })
 }
