@@ -114,7 +114,7 @@ pub trait ExternalBroker: Send + Sync + 'static {
         general
     }
 
-    /// The limit if the component names none, unless that is the usual one. A bulk subscription may exceed it.
+    /// The system's own default limit, if it has one and the component does not replace it. A bulk subscription may exceed that.
     fn default_in_flight(&self) -> Option<u32> {
         None
     }

@@ -228,11 +228,11 @@ impl ExternalBroker for Streams {
     }
 
     fn in_flight(&self, general: Option<u32>) -> Option<u32> {
-        self.options.concurrency.into_iter().chain(general).min()
+        self.options.concurrency.into_iter().chain(general).min().or(self.default_in_flight())
     }
 
     fn default_in_flight(&self) -> Option<u32> {
-        Some(CONCURRENCY)
+        self.options.concurrency.is_none().then_some(CONCURRENCY)
     }
 
     fn is_ordered(&self) -> bool {

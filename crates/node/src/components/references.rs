@@ -143,7 +143,8 @@ impl Builder<'_> {
     async fn fetch(&mut self, mut wanted: Wanted) {
         let Fetched { answers, failures, .. } = &mut self.fetched;
         wanted.retain(|place| !answers.contains_key(place) && !failures.contains_key(place));
-        let (world, built) = (&*self.node.world, &self.assembly.built);
+        let world = &*self.node.world;
+        let built = &self.assembly.built;
         let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
         let earlier = |place: &Place| self.previous_secrets?.answers.get(place);
         let lookups = wanted.iter().map(|place| {

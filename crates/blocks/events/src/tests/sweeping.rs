@@ -1,7 +1,7 @@
 //! Retention: deleting messages that are no longer needed.
 
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
-use crate::{DeadLetterAction, Filter, Place, Verdict};
+use crate::{BrokerSettings, DeadLetterAction, Filter, Place, Verdict};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -166,5 +166,23 @@ async fn a_skipped_backlog_is_deleted_at_once() {
     assert_eq!(stored(&setup).await, 2);
     broker.replay("t", "gone", &Place::End).await.unwrap();
     setup.pass(Duration::from_secs(5)).await;
+    assert_eq!(stored(&setup).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_of_dead_letters_stay_until_a_retention_is_set() {
+    let setup = Setup::new();
+    let settings =
+        BrokerSettings { copies_of: Some("default".to_owned()), ..BrokerSettings::default() };
+    let broker = crate::Broker::open(setup.space(), "b", settings);
+    let day = Duration::from_secs(24 * 60 * 60);
+    let mut asked = options("orders", "g");
+    asked.dead_letter_topic = Some("t".to_owned());
+    let _handle = subscribe(&broker, asked, &Recorder::new(&setup, |_| Verdict::drop("no"))).await;
+    setup.publish(&broker, "orders", &["a"]).await;
+    setup.pass(day * 8).await;
+    assert_eq!(stored(&setup).await, 1);
+    broker.keep_dead_letters_for("shop", "", Some(day));
+    setup.pass(day).await;
     assert_eq!(stored(&setup).await, 0);
 }

@@ -73,7 +73,9 @@ impl Factory for PubsubFactory {
         let mut streams = BTreeSet::new();
         let (in_flight, broker) = if backend == Backend::External {
             let opened: Arc<dyn ExternalBroker> = spec.connect()?;
-            (opened.in_flight(in_flight), external_broker(assembly, spec, opened, group)?)
+            let has_default = in_flight.is_none() && opened.default_in_flight().is_some();
+            let named = if has_default { None } else { opened.in_flight(in_flight) };
+            (named, external_broker(assembly, spec, opened, group)?)
         } else {
             streams.extend(retention::topics(settings, "streams"));
             (in_flight, retention::embedded_broker(assembly, spec, group)?.into())

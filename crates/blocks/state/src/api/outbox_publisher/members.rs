@@ -6,7 +6,7 @@
 //! after a pause, forgets its records and joins under a new name.
 
 use super::{Shared, record::scope};
-use crate::{ApplyError, Change, Delete, ExternalStore, Set, StoredKey};
+use crate::{ApplyError, Change, Delete, ExternalStore, GetError, Set, StoredKey};
 use outrigger_keyspace::StoreFault;
 use outrigger_server::Host;
 use serde::{Deserialize, Serialize};
@@ -72,9 +72,9 @@ impl Shared {
     }
 
     /// The list, and its etag if it is stored.
-    async fn members(&self) -> Result<(Members, Option<String>), String> {
+    async fn members(&self) -> Result<(Members, Option<String>), GetError> {
         let found = self.get_many(&[self.members_key()]).await;
-        let Some(item) = found.map_err(|error| error.to_string())?.pop().flatten() else {
+        let Some(item) = found?.pop().flatten() else {
             return Ok((Members::default(), None));
         };
         Ok((serde_json::from_slice(&item.data).unwrap_or_default(), Some(item.etag)))
@@ -87,7 +87,7 @@ impl Shared {
     }
 
     /// The list; without it, one that nobody leads.
-    pub(super) async fn known_members(&self) -> Result<Members, String> {
+    pub(super) async fn known_members(&self) -> Result<Members, GetError> {
         if self.are_members_lost() { Ok(Members::default()) } else { Ok(self.members().await?.0) }
     }
 
@@ -141,14 +141,15 @@ impl Shared {
     pub(super) async fn leave(&self) -> bool {
         let left = self.change_members(|all| all.remove(|one| one.id == self.id())).await;
         if let Err(why) = &left {
-            tracing::debug!(why, "the outbox could not leave; the others will remove it");
+            tracing::debug!(%why, "the outbox could not leave; the others will remove it");
         }
         left.is_ok_and(|all| all.members.is_empty())
     }
 
-    async fn change_members(&self, change: impl Fn(&mut Members)) -> Result<Members, String> {
+    async fn change_members(&self, change: impl Fn(&mut Members)) -> Result<Members, ApplyError> {
         for _ in 0..ATTEMPTS {
-            let ((mut all, etag), key) = (self.members().await?, self.members_key());
+            let (mut all, etag) = self.members().await.map_err(GetError::before_write)?;
+            let key = self.members_key();
             change(&mut all);
             let write = match (all.members.is_empty(), etag) {
                 (true, None) => return Ok(all),
@@ -168,10 +169,10 @@ impl Shared {
             match applied {
                 Ok(()) => return Ok(all),
                 Err(ApplyError::EtagMismatch { .. }) => {}
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(error),
             }
             self.world.sleep(Duration::from_millis(self.world.random() % 50)).await;
         }
-        Err("other publishers kept changing the list".to_owned())
+        Err(StoreFault::Contended.into())
     }
 }

@@ -10,7 +10,7 @@ use super::{
     line::Line,
     record::{Origin, Record},
 };
-use crate::{Change, Item, Listed};
+use crate::{Change, GetError, Item, Listed};
 use futures_util::future::join_all;
 use outrigger_events::{AnyBroker, StoredIn};
 use outrigger_kernel::{Deadline, Mono, Wall, markers::Marker, within};
@@ -224,7 +224,7 @@ impl Task<'_> {
         let outcome = 'scan: loop {
             let (keys, inherited) = match self.find(&after, newest).await {
                 Ok(found) => found,
-                Err(why) => break Err(why),
+                Err(error) => break Err(error.to_string()),
             };
             if after.is_empty() {
                 (self.blocked, self.inherited) = (BTreeSet::new(), inherited);
@@ -300,7 +300,7 @@ impl Task<'_> {
         &self,
         after: &str,
         newest: Wall,
-    ) -> Result<(Vec<String>, BTreeSet<String>), String> {
+    ) -> Result<(Vec<String>, BTreeSet<String>), GetError> {
         let world = &self.shared.world;
         let (id, started) = {
             let backlog = self.shared.backlog();
@@ -310,8 +310,7 @@ impl Task<'_> {
         let mut chained = BTreeSet::new();
         let members = self.shared.known_members().await?;
         loop {
-            let page = self.shared.list(next.as_deref(), PAGE).await;
-            let page = page.map_err(|error| error.to_string())?;
+            let page = self.shared.list(next.as_deref(), PAGE).await?;
             for Listed { key, item } in page.entries.into_iter().filter(|one| *one.key > *after) {
                 let Some(Origin { time, publisher: owner, has_scope }) = self.shared.origin(&key)
                 else {
