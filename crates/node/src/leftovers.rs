@@ -54,9 +54,8 @@ async fn search(
 pub(crate) fn is_revoked(name: &str, components: &Components, loaded: &Loaded) -> bool {
     loaded.written().any(|resource| {
         let Body::Component(it) = &resource.body else { return false };
-        let adopts = it.literal(Adopts::SETTING).and_then(Adopts::parse);
-        let has_name = it.head.name == name || adopts.is_some_and(|former| former.name == name);
-        has_name && !components.registered.iter().any(|built| built.name == it.head.name)
+        Adopts::answers_to(it, name)
+            && !components.registered.iter().any(|built| built.name == it.head.name)
     })
 }
 

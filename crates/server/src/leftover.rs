@@ -1,7 +1,7 @@
 //! [`Leftover`]: acknowledged work that waits under a name that no component of the app serves, and the entry that [`Adopts`] it.
 
 use outrigger_kernel::Wall;
-use outrigger_resources::{Issue, Settings};
+use outrigger_resources::{Component, Issue, Settings};
 use std::fmt;
 
 const EMBEDDED: &str = "embedded:";
@@ -36,14 +36,20 @@ impl Adopts {
     }
 
     /// The value of the entry; `None` if that is not one name.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let embedded = text.trim().strip_prefix(EMBEDDED);
         let name = embedded.unwrap_or(text).trim();
         // With a slash, it could name the work of another app or namespace.
         let has_separator = name.contains(|it: char| it.is_whitespace() || ",;:/|{".contains(it));
         let is_name = !has_separator && (1..=NAME_BYTES_MAX).contains(&name.len());
         is_name.then(|| Self { name: name.to_owned(), is_embedded: embedded.is_some() })
+    }
+
+    /// Whether `component` has this `name`, or adopts it.
+    #[must_use]
+    pub fn answers_to(component: &Component, name: &str) -> bool {
+        let former = component.literal(Self::SETTING).and_then(Self::parse);
+        component.head.name == name || former.is_some_and(|it| it.name == name)
     }
 
     /// Tells a user to give this entry to `heir`, a kind of component.

@@ -37,7 +37,9 @@ pub(super) fn read(assembly: &Assembly<'_>, spec: &Spec<'_>) -> Result<Option<Ad
             && [PUBSUB, TOPIC].iter().any(|entry| other.literal(entry) != own.literal(entry))
     };
     let mut others = assembly.declared.iter().filter(|other| other.head.name != spec.name);
-    match others.find(|other| has_or_adopts(other, &adopts.name) && has_other_destination(other)) {
+    match others
+        .find(|other| Adopts::answers_to(other, &adopts.name) && has_other_destination(other))
+    {
         Some(other) => {
             let why = format!(
                 "the component {} passes on the work of {} too",
@@ -141,7 +143,7 @@ async fn running_predecessor(
         let (_, name) = &row.key;
         let own_members = usize::from(was_here(&row.key));
         let (_, flushed) = backlog(&*snapshot, &row.key).await?;
-        if !assembly.declared.iter().any(|it| is_cache(it) && has_or_adopts(it, name))
+        if !assembly.declared.iter().any(|it| is_cache(it) && Adopts::answers_to(it, name))
             && !is_other_store(&flushed.store)
             && flushers(&cache.space, &row.key).member_count().await > own_members
         {
@@ -149,9 +151,4 @@ async fn running_predecessor(
         }
     }
     Ok(None)
-}
-
-fn has_or_adopts(component: &Component, name: &str) -> bool {
-    let former = component.literal(Adopts::SETTING).and_then(Adopts::parse);
-    component.head.name == name || former.is_some_and(|it| it.name == name)
 }

@@ -4,7 +4,7 @@
 //! sequence number, the scope (namespace and component), and a hash tag. So the keys of one publisher sort in the order of
 //! its transactions. A stored key may lack the scope; then its tag and its events are the only signs of whose it is.
 
-use super::{Shared, task::PAGE};
+use super::{Shared, shards::list_without, task::PAGE};
 use crate::{Change, Delete, ExternalStore, GetError, Set, StoredKey};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_events::NewMessage;
@@ -114,10 +114,7 @@ pub(in crate::api) async fn oldest_records(
     let mut after = None;
     let mut seen = 0;
     loop {
-        let page = match store.shards() {
-            Some(shards) => shards.list_without(lost, &prefix, after.as_deref(), PAGE).await?,
-            None => store.list(&prefix, after.as_deref(), PAGE).await?,
-        };
+        let page = list_without(store, lost, &prefix, after.as_deref(), PAGE).await?;
         seen += page.entries.len();
         for entry in page.entries {
             if let Some((component, time)) = parse(&entry.key)

@@ -1,10 +1,10 @@
 //! A publisher's use of its store. While a shard is lost, what is there fails at once or is left out, so that the others go on.
 
 use super::{Shared, TIMEOUT};
-use crate::{ApplyError, Change, GetError, Item, Listing};
+use crate::{ApplyError, Change, ExternalStore, GetError, Item, Listing};
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::StoreFault;
-use std::{convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -62,11 +62,22 @@ impl Shared {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Listing, GetError> {
-        let Some(shards) = self.store.shards() else {
-            return self.store.list(&self.prefix, after, limit).await;
-        };
         let lost = self.lost_shards.borrow().clone();
-        self.until_a_loss(shards.list_without(&lost, &self.prefix, after, limit)).await
+        self.until_a_loss(list_without(&*self.store, &lost, &self.prefix, after, limit)).await
+    }
+}
+
+/// A page of `store`, without the `lost` ones if it has shards.
+pub(super) async fn list_without(
+    store: &dyn ExternalStore,
+    lost: &BTreeSet<String>,
+    prefix: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Listing, GetError> {
+    match store.shards() {
+        Some(shards) => shards.list_without(lost, prefix, after, limit).await,
+        None => store.list(prefix, after, limit).await,
     }
 }
 
