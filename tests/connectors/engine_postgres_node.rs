@@ -144,6 +144,13 @@ fn a_standby_takes_over_and_the_runtimes_of_other_hosts_follow() -> Result<()> {
     for key in ["before", "after"] {
         assert_eq!(get(&standby, key)?.status, 200);
     }
+    // A holder whose hosts fall silent gives way.
+    let mut holder = host(0).launch()?;
+    user.signal(Signal::SIGSTOP)?;
+    ensure!(standby.wait(wait::SOON * 3)?.code() == Some(74), "{}", standby.log());
+    user.signal(Signal::SIGCONT)?;
+    holder.wait_ready()?;
+    set(&user, "back")?;
     // Its certificate is also found under the second address alone.
     user.stop()?;
     let second = format!("outrigger://127.0.0.1:{}", peer_ports[0]);
@@ -185,10 +192,8 @@ fn a_backup_is_restored_into_an_empty_database() -> Result<()> {
         let done = outrigger("", &line)?;
         ensure!(done.status.success(), "{done:?}");
     }
-    for (verb, why) in [("restore", "has data already"), ("backup", "pg_dump")] {
-        let report = String::from_utf8(outrigger(&url, &[verb, &backup])?.stderr)?;
-        ensure!(report.contains("OUTR-0031") && report.contains(why), "{report}");
-    }
+    let report = String::from_utf8(outrigger(&url, &["restore", &backup])?.stderr)?;
+    ensure!(report.contains("OUTR-0031") && report.contains("has data already"), "{report}");
     let node = start(&url)?;
     for key in ["a", "b", &long] {
         let (was, is) = (get(&source, key)?, get(&node, key)?);

@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod actors;
+mod backups;
 mod cached;
 mod cassandra;
 mod component;

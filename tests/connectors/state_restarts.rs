@@ -71,8 +71,6 @@ fn events_in_redis_stop_a_start_without_their_outbox_and_can_be_adopted() -> Res
     system.refuses(&system.in_redis("new", &[]), "old")?;
     let node = system.start(&component("new", "state.outrigger", "v1", &[])).ready()?;
     until_listed(&node, "may be left behind under the name old", true);
-    node.home.write("resources/changing.yaml", &system.in_redis("new", &OUTBOX))?;
-    until_listed(&node, "are left behind under the name old", true);
     node.home.write(
         "resources/changing.yaml",
         &system.in_redis("new", &[OUTBOX[0], OUTBOX[1], ("adopts", "old")]),
@@ -165,8 +163,7 @@ fn events_in_a_store_that_becomes_a_shard_stop_the_start() -> Result<()> {
 }
 
 #[test]
-fn beside_a_running_cache_a_runtime_starts_without_one_but_a_strict_one_not_with_another_name()
--> Result<()> {
+fn a_renamed_cache_shares_the_pending_writes_of_runtimes_with_the_old_name() -> Result<()> {
     let mut system = System::new()?;
     let store = system.in_redis("db", &[]);
     let with_cache = |name| {
@@ -175,22 +172,46 @@ fn beside_a_running_cache_a_runtime_starts_without_one_but_a_strict_one_not_with
             component(name, "state.cached", "v1", &[("store", "db"), ("writes", "back")])
         )
     };
-    let running = system.start(&with_cache("old")).ready()?;
-    let save = || running.post("/v1.0/state/old", &json!([{"key": "k", "value": 1}]));
-    save()?;
-    wait::within(wait::SOON * 4, "the flush", || {
-        (running.get("/v1.0/state/db/k").ok()?.json() == 1).then_some(())
-    });
-    let refusal = system
-        .start(&with_cache("new"))
-        .switch("--strict-resources")
-        .ready()
-        .err()
-        .context("it has started")?;
-    ensure!(format!("{refusal:#}").contains("write back to its store as old"), "{refusal:#}");
+    let save = |node: &Node, cache, value| {
+        node.post(&format!("/v1.0/state/{cache}"), &json!([{"key": "k", "value": value}]))
+    };
     system.store.kill();
-    ensure!(save()?.status == 204);
-    system.start(&store).ready().map(drop)
+    let mut old = system.start(&with_cache("old")).ready()?;
+    ensure!(save(&old, "old", 1)?.status == 204);
+    let mut new = system.start(&with_cache("new")).ready()?;
+    ensure!(new.get("/v1.0/state/new/k")?.json() == 1);
+    ensure!(save(&new, "new", 2)?.status == 204);
+    wait::eventually("the newer write", || {
+        (old.get("/v1.0/state/old/k").ok()?.json() == 2).then_some(())
+    });
+    old.kill()?;
+    new.kill()?;
+    system.store.restart()?;
+    let node = system.start(&with_cache("newer")).ready()?;
+    wait::within(wait::SOON * 4, "the flush", || {
+        (node.get("/v1.0/state/db/k").ok()?.json() == 2).then_some(())
+    });
+    Ok(())
+}
+
+#[test]
+fn an_outbox_that_a_rolling_deploy_removes_is_drained() -> Result<()> {
+    for is_embedded in [false, true] {
+        let mut system = System::new()?;
+        system.broker.kill();
+        let store = if is_embedded {
+            component("old", "state.outrigger", "v1", &OUTBOX)
+        } else {
+            system.in_redis("old", &OUTBOX)
+        };
+        let mut old = system.start(&store).ready()?;
+        ensure!(transact(&old, "old", 4_711));
+        let _new = system.start(&system.in_redis("new", &[])).ready()?;
+        old.stop()?;
+        system.broker.restart()?;
+        system.until_published();
+    }
+    Ok(())
 }
 
 #[test]

@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 pub mod app;
+pub mod clock;
 pub mod cluster;
 pub mod components;
 pub mod folder;
@@ -23,6 +24,7 @@ pub mod http;
 pub mod mutate;
 pub mod network;
 pub mod node;
+pub mod orders;
 pub mod ports;
 pub mod proxy;
 pub mod scenario;

@@ -178,7 +178,7 @@ pub fn dapr_once() -> Result<PathBuf> {
     installed(".tools/dapr-once/once")
 }
 
-fn installed(path: &str) -> Result<PathBuf> {
+pub(crate) fn installed(path: &str) -> Result<PathBuf> {
     let found = root().join(path);
     if found.exists() { Ok(found) } else { Err(skip::missing(path)) }
 }

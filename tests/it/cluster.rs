@@ -1,6 +1,7 @@
 //! Three real nodes: from one node to a cluster, as one system, without a majority, and with a disk that is lost.
 
 mod credentials;
+mod draining;
 mod faults;
 mod relay;
 mod restarts;

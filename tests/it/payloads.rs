@@ -9,7 +9,10 @@ use outrigger_tests::{
 use serde_json::{Value, json};
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 fn sidecar(kind: &str, settings: &[(&str, &str)]) -> Start {
@@ -64,11 +67,15 @@ fn large_payloads_are_kept_in_a_folder() -> Result<()> {
 fn large_payloads_are_kept_in_a_bucket() -> Result<()> {
     let objects = Arc::new(Mutex::new(HashMap::new()));
     let stored = Arc::clone(&objects);
+    let is_first = AtomicBool::new(true);
     let server = App::start(move |request| {
         let (mut objects, path) = (stored.lock().unwrap(), request.path.clone());
         let signed = request.header("authorization").is_some_and(|text| text.contains("=id/"));
         match &*request.method {
             _ if !signed || !path.starts_with("/bucket/events/") => return Reply::status(403),
+            _ if is_first.swap(false, Ordering::SeqCst) => {
+                return Reply::status(503).body("<Code>SlowDown</Code>");
+            }
             "GET" => {
                 return Reply::status(200).body(objects.get(&path).cloned().unwrap_or_default());
             }

@@ -5,7 +5,7 @@
 //! | `--seeds N` | how many seeds of each invariant | 1,000 |
 //! | `--from S` | the first of them | 0 |
 //! | `--seed S` | that seed alone, written out step by step | |
-//! | `--only NAME` | the invariant of that file in `crates/sim/tests/invariants`; `work` is the model test, and `work::jobs` one of its adapters. Or `events`: the histories of messages in `crates/blocks/events`, or `cluster`: the Raft engine | all |
+//! | `--only NAME` | the invariant of that file in `crates/sim/tests/invariants`; `work` is the model test, and `work::jobs` one of its adapters. Or `events`: the histories of messages in `crates/blocks/events`, or `cluster`: the Raft engine, or `clocks`: its time | all |
 //!
 //! The normal test run has a few seeds of each; this command runs more, optimised.
 
@@ -21,7 +21,8 @@ struct Plan {
 }
 
 /// Simulations among the tests of other crates: the name, the package and the test.
-const OTHERS: [(&str, &str, &str); 2] = [
+const OTHERS: [(&str, &str, &str); 3] = [
+    ("clocks", "outrigger-engine-raft", "clocks::one_wrong_clock"),
     ("events", "outrigger-events", "order::histories"),
     ("cluster", "outrigger-engine-raft", "faults::nothing_is_lost"),
 ];

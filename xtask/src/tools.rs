@@ -16,6 +16,7 @@ use std::{
 const TOOLS: &str = ".tools";
 const PYTHON_PINS: &str = "tests/apps/python/requirements.txt";
 const NODE_PINS: &str = "tests/apps/javascript";
+const AZURITE_PINS: &str = "tests/apps/azurite";
 const RESTATE: &str = "benches/restate";
 
 /// Node for machines that have none or an old one, as a Python wheel: the registry needs no root.
@@ -40,6 +41,8 @@ pub(crate) fn install() -> Result<()> {
     python()?;
     let node = node()?;
     javascript(&node, "node", NODE_PINS)?;
+    javascript(&node, "azurite", AZURITE_PINS)?;
+    conda("moto", &["moto=5.1.22", "flask", "flask-cors"])?;
     if shell::is_root() || shell::exists("go") {
         go_programs()?;
     }
@@ -135,6 +138,7 @@ fn system_packages() -> Result<()> {
         ("redis-server", "redis-server"),
         ("java", "default-jre-headless"),
         ("mvn", "maven"),
+        ("faketime", "faketime"),
     ]);
     if !Path::new("/usr/lib/postgresql").exists() {
         others.push("postgresql");

@@ -11,6 +11,7 @@
     allow(unused_variables, unreachable_code, reason = "a block may have no connector to open")
 )]
 
+#[cfg(feature = "kafka")]
 mod aws_signature;
 pub mod bindings;
 pub mod build_features;

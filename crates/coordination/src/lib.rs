@@ -46,7 +46,7 @@ pub use fence::Fence;
 pub use group::{
     Assignment, CAPACITY_MAX, DRAIN_MAX, GroupError, GroupStatus, Groups, Joining,
     MEMBER_BYTES_MAX, MEMBERS_MAX, MemberStatus, NAME_BYTES_MAX, Owned, Running, SLOTS_MAX,
-    STORE_SLOTS_MAX, SlotStatus,
+    STORE_SLOTS_MAX, SlotStatus, repair_group_times,
 };
 pub use limits::{LimitName, SharedLimits};
 pub use lock::{

@@ -308,6 +308,10 @@ impl Local {
             Err(_) => Err(CommitError::Unknown("the engine stopped meanwhile".to_owned())),
         }
     }
+
+    pub(crate) fn backup_source(&self) -> Result<backup::Source, ReadError> {
+        Ok(backup::Source { view: self.current()?, history: self.engine.history.clone() })
+    }
 }
 
 /// Warns if the clock is behind the store. The store's time never goes back: it runs on, more slowly, until the clock
@@ -365,8 +369,7 @@ impl KeySpace for Local {
 
     fn checkpoint<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>> {
         Box::pin(async move {
-            let source =
-                backup::Source { view: self.current()?, history: self.engine.history.clone() };
+            let source = self.backup_source()?;
             let target = target.to_owned();
             let (done, taken) = oneshot::channel();
             let take = move || {

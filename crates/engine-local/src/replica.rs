@@ -20,14 +20,18 @@ use outrigger_kernel::{Mono, Wall, World, disk::Disk};
 use outrigger_keyspace::{
     Committed, Entry, ReadError, Value,
     replica::{
-        CommitIds, Expiry, LogPosition, Replacement, Replica, ReplicaLog, ReplicaMap, ReplicaView,
+        CommitIds, Expiry, LogPosition, Replacement, Replica, ReplicaLog, ReplicaMap, ReplicaStats,
+        ReplicaView,
     },
     sequencer::{Latest, Plan},
 };
 use std::{
     fs, io, mem,
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
 /// Opens the store in `dir`, creating the folder and the store if necessary. It stays a standalone store until the
@@ -94,6 +98,7 @@ fn open_at(
     );
     let records = mem::take(&mut log.records);
     let unmarked = records.is_empty().then(|| disk.clone());
+    let log_counters = log.counters();
     Ok(Replica {
         id: u128::from_be_bytes(history.store_id()) as u64,
         records,
@@ -102,6 +107,9 @@ fn open_at(
         map: Arc::new(Map {
             state: Mutex::new(MapState { stack, last, sealed: last, generation: 0 }),
             index,
+            log_counters,
+            commits: AtomicU64::default(),
+            checkpoints: AtomicU64::default(),
             history,
             headroom: Mutex::new(headroom),
             space_budget,
@@ -137,6 +145,9 @@ impl ReplicaLog for LogWriter {
 struct Map {
     state: Mutex<MapState>,
     index: Index,
+    log_counters: Arc<log::Counters>,
+    commits: AtomicU64,
+    checkpoints: AtomicU64,
     history: Arc<History>,
     headroom: Mutex<Headroom>,
     space_budget: Arc<SpaceBudget>,
@@ -184,6 +195,7 @@ impl ReplicaMap for Map {
     }
 
     fn apply(&self, plans: &[Plan]) {
+        self.commits.fetch_add(plans.len() as u64, Relaxed);
         let mut state = self.state();
         if let Some(empty_range) = self.hints.take(state.generation) {
             state.stack.active.fold(&empty_range.0);
@@ -213,6 +225,7 @@ impl ReplicaMap for Map {
         self.index.apply(layer.iter(), checkpoint, &mut |_bytes| ()).map_err(to_io)?;
         self.index.set_idle(is_idle.then(|| store::bytes(&*self.disk, log::owns)));
         self.take_index(|state| state.stack.sealed = None);
+        self.checkpoints.fetch_add(1, Relaxed);
         Ok(())
     }
 
@@ -245,6 +258,20 @@ impl ReplicaMap for Map {
 
     fn disk_bytes(&self) -> (u64, u64) {
         (store::bytes(&*self.disk, |_| true), self.free_bytes())
+    }
+
+    fn stats(&self) -> ReplicaStats {
+        let mut stats = ReplicaStats::default();
+        stats.commits = self.commits.load(Relaxed);
+        stats.flushes = self.log_counters.syncs.load(Relaxed);
+        stats.checkpoints = self.checkpoints.load(Relaxed);
+        stats.log_bytes = store::bytes(&*self.disk, log::owns);
+        stats.index_bytes = store::bytes(&*self.disk, index::owns);
+        stats.recent_bytes = self.recent_bytes() as u64;
+        stats.log_bytes_written = self.log_counters.bytes_written.load(Relaxed);
+        stats.log_bytes_prepared = self.log_counters.bytes_prepared.load(Relaxed);
+        stats.index_bytes_written = self.index.bytes_written.load(Relaxed);
+        stats
     }
 
     fn free_bytes(&self) -> u64 {

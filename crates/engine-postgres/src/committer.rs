@@ -28,6 +28,8 @@ use tokio_postgres::{Client, Error, error::SqlState, types::Type};
 /// Limits of one SQL transaction: commits and bytes.
 const BATCH_COMMITS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// How often the server's clock is read.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 
 type CommitResult = Result<Committed, CommitError>;
 type Reply = oneshot::Sender<CommitResult>;
@@ -60,6 +62,7 @@ pub(crate) struct Committer {
     /// The last commit in the database.
     last: Committed,
     renewed: Mono,
+    clock_read: Mono,
     shared: Arc<Shared>,
 }
 
@@ -102,6 +105,7 @@ impl Committer {
             first_revision: last.revision,
             last,
             renewed,
+            clock_read: renewed,
             shared,
         }
     }
@@ -239,6 +243,10 @@ impl Committer {
     }
 
     async fn decide(&mut self, client: &Client, commits: &Commits) -> Result<Decided, Error> {
+        if self.shared.world.mono().since(self.clock_read) >= CLOCK_INTERVAL {
+            self.shared.clock.refresh(client, &*self.shared.world).await?;
+            self.clock_read = self.shared.world.mono();
+        }
         // Stale until the end, since any query below may fail halfway.
         if std::mem::replace(&mut self.is_stale, true) {
             self.sequencer = holder::sequencer(client, self.last, &*self.shared.world).await?;
@@ -317,6 +325,7 @@ impl Committer {
         }
         if !is_intact {
             (self.in_doubt, self.is_stale, self.last.revision) = (None, true, revision);
+            self.shared.history().clear();
             // Any key may have changed back.
             self.shared.has_long.fetch_or(head.get(2), Ordering::AcqRel);
             self.shared.visible.send_replace(revision);
@@ -328,6 +337,7 @@ impl Committer {
     /// Makes written commits visible, and wakes watches.
     fn publish(&self, plans: &[Plan]) {
         let Some(last) = plans.last() else { return };
+        self.shared.history().add(plans);
         self.shared.visible.send_replace(last.committed.revision);
         let (changed, cleared) =
             (plans.iter().flat_map(Plan::changed), plans.iter().flat_map(Plan::cleared));

@@ -21,9 +21,11 @@
 #![forbid(unsafe_code)]
 
 mod batch;
+mod clock;
 mod committer;
 mod connection;
 mod failover;
+mod history;
 mod holder;
 mod import;
 mod latest;
@@ -31,16 +33,20 @@ mod pool;
 mod readers;
 mod replication;
 mod schema;
+mod standbys;
 
 pub use holder::OpenError;
 pub use import::{ImportError, import};
 pub use replication::{Replication, Standby};
+pub use standbys::{announce_standby, has_standby};
 
+use clock::Clock;
 use committer::{Committer, Request};
+use history::History;
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::{
-    CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status, Transaction,
-    Watch, clock::SteadyClock, sequencer, watch::Registry,
+    CommitError, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status,
+    Transaction, Watch, clock::TrackedClock, sequencer, watch::Registry,
 };
 use pool::Pool;
 use readers::View;
@@ -48,7 +54,7 @@ use std::{
     fmt,
     path::Path,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -76,7 +82,8 @@ pub struct Postgres {
 /// State that the committer shares with the rest of the engine.
 pub(crate) struct Shared {
     pub(crate) world: Arc<dyn World>,
-    pub(crate) clock: SteadyClock,
+    pub(crate) clock: Clock,
+    history: Mutex<History>,
     pub(crate) registry: Registry,
     /// The last revision that readers see.
     pub(crate) visible: watch::Sender<u64>,
@@ -88,9 +95,15 @@ pub(crate) struct Shared {
     pub(crate) failed: watch::Sender<Option<String>>,
 }
 
+impl Shared {
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Postgres {
     /// Claims the database behind `connect`, and creates its tables if they are missing. `name` identifies this holder
-    /// to other runtimes.
+    /// to other runtimes. The store's time is that of `world`.
     ///
     /// # Errors
     /// [`OpenError::InUse`] while another runtime holds it.
@@ -99,9 +112,33 @@ impl Postgres {
         name: &str,
         world: Arc<dyn World>,
     ) -> Result<Arc<Self>, OpenError> {
+        Self::open_with(connect, name, world, None).await
+    }
+
+    /// The same with the time of the database server.
+    ///
+    /// # Errors
+    /// As [`Postgres::open`].
+    pub async fn open_with_server_time(
+        connect: Connect,
+        name: &str,
+        world: Arc<dyn World>,
+    ) -> Result<Arc<Self>, OpenError> {
+        Self::open_with(connect, name, world, Some(TrackedClock::default())).await
+    }
+
+    async fn open_with(
+        connect: Connect,
+        name: &str,
+        world: Arc<dyn World>,
+        server: Option<TrackedClock>,
+    ) -> Result<Arc<Self>, OpenError> {
         let held = holder::hold(&connect, name, &world).await?;
+        let clock = Clock::new(server, held.last.time);
+        clock.refresh(&held.client, &*world).await?;
         let shared = Arc::new(Shared {
-            clock: SteadyClock::from(held.last.time),
+            clock,
+            history: Mutex::default(),
             registry: Registry::default(),
             visible: watch::Sender::new(held.last.revision),
             next_due: AtomicU64::new(0),
@@ -201,6 +238,11 @@ impl KeySpace for Postgres {
         self.shared.clock.now(&*self.shared.world)
     }
 
+    fn commits_after(&self, revision: u64) -> Option<Commits> {
+        let last = *self.shared.visible.borrow();
+        self.shared.history().after(revision, last)
+    }
+
     fn status(&self) -> Status {
         Status {
             engine: "postgres",
@@ -212,7 +254,7 @@ impl KeySpace for Postgres {
     }
 
     fn checkpoint<'a>(&'a self, _target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>> {
-        let refusal = "the data is in PostgreSQL; back it up with that system's own tools";
+        let refusal = "the data is in PostgreSQL, which is backed up from a snapshot";
         Box::pin(async move { Err(ReadError::Unavailable(refusal.to_owned())) })
     }
 }

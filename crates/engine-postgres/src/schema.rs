@@ -6,6 +6,7 @@
 //! | `outrigger_entry` | the map |
 //! | `outrigger_long_entry` | entries whose keys are too long for an index |
 //! | `outrigger_names` | the ids of the commits of the last minute, a row for each transaction |
+//! | `outrigger_standby` | when a runtime was last ready to take over; made by the first |
 //! | `outrigger_loss` | a row for each time that acknowledged commits were lost, or with 0 commits may have been; made with the first |
 //!
 //! No statement is prepared by name and no setting outlives its transaction, so that poolers in transaction mode work.

@@ -7,16 +7,17 @@ use crate::{
     machine::Machine,
     messages::{Member, NodeStatus, Verdict},
     network::{Network, Transport},
-    records::{Batch, Entry, Types},
+    records::Types,
     runtime::in_world,
     snapshot::{Receiver, StateMachine},
 };
 use futures_util::FutureExt;
 use openraft::{Config, Raft, SnapshotPolicy};
-use outrigger_kernel::{BoxFuture, Wall, World};
+use outrigger_kernel::{BoxFuture, Mono, Wall, World};
 use outrigger_keyspace::{
-    CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status, Transaction,
-    Watch, replica::Replica,
+    CommitError, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status,
+    Transaction, Watch,
+    replica::{Replica, ReplicaStats},
 };
 use std::{
     fmt, io,
@@ -80,7 +81,7 @@ pub struct Options {
     pub checkpoint_bytes: usize,
     /// Bytes of log entries kept in memory for lagging nodes. A node that is further behind gets a snapshot.
     pub log_bytes_kept: usize,
-    /// The clock that stamps commits, if it is not the node's own world.
+    /// The clock that stamps commits, in place of the time that the nodes agree on.
     pub clock: Option<Arc<dyn World>>,
 }
 
@@ -143,6 +144,9 @@ pub struct Cluster {
     pub(crate) proposing: Mutex<()>,
     pub(crate) changing: Mutex<()>,
     pub(crate) receiver: Mutex<Receiver>,
+    /// The revision after which the next backup at this node begins; the maximum if there was none.
+    pub(crate) backed_up: AtomicU64,
+    pub(crate) last_checkpoint: watch::Sender<Mono>,
     pub(crate) stop: CancellationToken,
     failure: OnceLock<String>,
     pub(crate) world: Arc<dyn World>,
@@ -200,6 +204,8 @@ impl Cluster {
             proposing: Mutex::default(),
             changing: Mutex::default(),
             receiver: Mutex::default(),
+            backed_up: AtomicU64::new(u64::MAX),
+            last_checkpoint: watch::Sender::new(world.mono()),
             stop: CancellationToken::new(),
             failure: OnceLock::new(),
             world,
@@ -212,6 +218,7 @@ impl Cluster {
         node.spawn("cluster disk", node.clone().maintain_disk().boxed());
         node.spawn("cluster log", node.clone().maintain_log().boxed());
         node.spawn("cluster health", node.clone().watch_health().boxed());
+        node.spawn("cluster clock", node.clone().keep_time().boxed());
         Ok(node)
     }
 
@@ -277,6 +284,18 @@ impl Cluster {
         }
     }
 
+    /// The figures of this node's storage. Queries the disk.
+    #[must_use]
+    pub fn stats(&self) -> ReplicaStats {
+        self.machine.map.stats()
+    }
+
+    /// The time since this node's last checkpoint, or since its start.
+    #[must_use]
+    pub fn checkpoint_age(&self) -> Duration {
+        self.world.mono().since(*self.last_checkpoint.borrow())
+    }
+
     /// Waits until the node has failed, and returns the reason. Never returns after a regular close.
     pub async fn failure(&self) -> String {
         self.stop.cancelled().await;
@@ -333,7 +352,16 @@ impl KeySpace for Cluster {
     }
 
     fn now(&self) -> Wall {
-        self.time()
+        self.machine.known_time().unwrap_or_else(|| self.world.wall().max(self.machine.last().time))
+    }
+
+    fn knows_time(&self) -> bool {
+        self.machine.known_time().is_some()
+    }
+
+    fn commits_after(&self, revision: u64) -> Option<Commits> {
+        self.keep_history_after(revision);
+        self.machine.log.commits(revision..self.machine.last().revision)
     }
 
     fn status(&self) -> Status {
@@ -353,29 +381,10 @@ impl KeySpace for Cluster {
             let (view, cluster, target) =
                 (self.machine.view(), self.network.cluster, target.to_owned());
             let log = self.machine.log.clone();
+            let backed_up = view.revision();
             let backup = move || {
-                let since = |revision| {
-                    let is_new =
-                        |batch: &&Batch| (revision..view.revision()).contains(&batch.after);
-                    let batches: Vec<Batch> = log
-                        .state()
-                        .contents
-                        .entries
-                        .iter()
-                        .filter_map(Entry::batch)
-                        .filter(is_new)
-                        .cloned()
-                        .collect();
-                    batches.first().filter(|first| first.after == revision)?;
-                    Some(
-                        batches
-                            .iter()
-                            .map(Batch::decode)
-                            .collect::<io::Result<Vec<_>>>()
-                            .ok()?
-                            .concat(),
-                    )
-                };
+                let since =
+                    |revision| log.commits(revision..view.revision())?.map(Result::ok).collect();
                 Ok(view.backup(&target, cluster, &since))
             };
             let revision = self
@@ -384,6 +393,7 @@ impl KeySpace for Cluster {
                 .run(backup)
                 .await
                 .map_err(|error| ReadError::Unavailable(error.to_string()))??;
+            self.keep_history_after(backed_up);
             current.map(|()| revision).map_err(|why| {
                 ReadError::Unavailable(format!("the backup was written up to revision {revision}, but other nodes may have more: {why}"))
             })

@@ -135,6 +135,10 @@ impl Cluster {
                 send_verdicts(senders, Err(route.refusal()));
                 continue;
             };
+            if self.machine.known_time().is_none() {
+                send_verdicts(senders, Err(Verdict::Retry));
+                continue;
+            }
             if settled != Some(term) {
                 let barrier = self.on_route(route, self.raft.write_blank()).await;
                 if !matches!(barrier, Some(Ok(written)) if written.log_id.leader_id.term == term) {

@@ -13,7 +13,7 @@ use crate::{
     messages::{Health, Member, NodeStatus, Rejection, Reply, Request},
 };
 use futures_util::future::join_all;
-use outrigger_kernel::{Mono, Wall};
+use outrigger_kernel::Mono;
 use std::{
     collections::BTreeMap,
     io,
@@ -33,9 +33,6 @@ const STALLED_TIMEOUTS: u32 = 2;
 /// A disk is full when it has no room for a commit of this size.
 const ROOM_BYTES_MIN: usize = 4 << 20;
 
-/// A follower whose clock differs from the leader's by more goes by the leader's.
-const CLOCK_DIFFERENCE_MAX_MS: u64 = 500;
-
 /// What a node has seen of the others.
 #[derive(Default)]
 pub(crate) struct Observations {
@@ -45,8 +42,6 @@ pub(crate) struct Observations {
     failed_commit: Option<(u64, Mono)>,
     /// A term, and for how many rounds in a row its leader was not reached.
     leader_missed: (u64, u64),
-    /// The last time that a leader reported, and when.
-    leader_time: Option<(Wall, Mono)>,
     /// Whether this node's disk was full or stalled in the last round.
     pub(crate) has_bad_disk: bool,
     /// Why nodes that answered in the last round do not work with this one.
@@ -92,22 +87,6 @@ impl Cluster {
 
     pub(crate) fn is_full(&self) -> bool {
         self.machine.map.lacks_room(ROOM_BYTES_MIN, false, self.world.mono()).is_some()
-    }
-
-    /// The time of the store, which is the leader's. By a clock that is ahead, a follower would take locks for expired.
-    pub(crate) fn time(&self) -> Wall {
-        if matches!(self.route(), Route::Here { .. }) {
-            return self.machine.now();
-        }
-        let (own, reported) = (self.world.wall(), self.observations().leader_time);
-        match reported.map(|(time, at)| time.plus(self.world.mono().since(at))) {
-            Some(time) if time.0.abs_diff(own.0) > CLOCK_DIFFERENCE_MAX_MS => {
-                self.machine.follow(time)
-            }
-            Some(_) => self.machine.now(),
-            // The store's clock never goes back, so it is not given a time that may be wrong.
-            None => self.machine.world.wall().max(self.machine.last().time),
-        }
     }
 
     /// Each member with its last status; without one if it has not answered this node for a while.
@@ -263,9 +242,6 @@ impl Cluster {
             let Reply::Status { status: Some(status) } = reply else {
                 return Err(io::ErrorKind::InvalidData.into());
             };
-            if status.leader == Some(node) {
-                self.observations().leader_time = Some((status.time, self.world.mono()));
-            }
             Ok(status)
         };
         let replies = join_all(others.iter().map(|member| ask(member.node))).await;

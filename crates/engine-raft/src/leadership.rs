@@ -51,6 +51,7 @@ impl Cluster {
     pub fn can_serve(&self) -> bool {
         self.had_contact.load(Ordering::Relaxed)
             && self.lagging_ticks.load(Ordering::Relaxed) <= SILENT_TICKS_MAX
+            && self.machine.known_time().is_some()
             && self.route() != Route::NoMajority
             && !self.stop.is_cancelled()
     }

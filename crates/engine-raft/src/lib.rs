@@ -23,6 +23,8 @@
 //! | `commits`, `reads` | the way of a commit, and of a linearizable read |
 //! | `leadership`, `members` | who leads; joining, promotion and removal |
 //! | `health` | which nodes reach each other and have sound disks; a leader that cannot serve gives way |
+//! | `clock` | the cluster's time |
+//! | `history` | which entries stay in memory, for slow nodes and for backups |
 //! | `machine`, `log` | the applied state with the sequencer; the Raft log |
 //! | `maintenance`, `snapshot` | checkpoints and expiry; the whole state for a node that is far behind |
 //! | `founding` | a new cluster from one node's data |
@@ -32,10 +34,12 @@
 //! | `runtime` | openraft's clocks and tasks from a `World` |
 #![forbid(unsafe_code)]
 
+mod clock;
 mod cluster;
 mod commits;
 mod founding;
 mod health;
+mod history;
 mod leadership;
 mod log;
 mod machine;
@@ -55,6 +59,7 @@ pub mod tls;
 #[cfg(test)]
 mod tests;
 
+pub use clock::answer_with_clock;
 pub use cluster::{Blocking, Cluster, Options};
 pub use founding::{found, is_new, join, recover};
 pub use messages::{Command, Health, Member, NodeStatus};

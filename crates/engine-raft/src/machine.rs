@@ -15,7 +15,7 @@ use bytes::Bytes;
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_keyspace::{
     CommitError, Committed, KeyRange, ReadError, Transaction, Value,
-    clock::SteadyClock,
+    clock::{SteadyClock, TrackedClock},
     replica::{CommitIds, ReplicaMap, ReplicaView},
     sequencer::{self, Latest, Plan, Sequencer},
     watch::Registry,
@@ -48,6 +48,10 @@ pub(crate) struct Machine {
     pub(crate) are_others_full: AtomicBool,
     pub(crate) log: Log,
     pub(crate) blocking: Blocking,
+    /// The time that the nodes agree on; see `clock.rs`.
+    pub(crate) time: TrackedClock,
+    /// Whether the options have named a clock, which is then trusted instead.
+    has_given_clock: bool,
     clock: SteadyClock,
     pub(crate) world: Arc<dyn World>,
 }
@@ -67,8 +71,13 @@ impl Machine {
         head: SnapshotHead,
         blocking: Blocking,
         world: Arc<dyn World>,
+        given_clock: Option<Arc<dyn World>>,
     ) -> Self {
+        let has_given_clock = given_clock.is_some();
+        let world = given_clock.unwrap_or(world);
         Self {
+            time: TrackedClock::default(),
+            has_given_clock,
             clock: SteadyClock::from(head.last.time),
             state: Mutex::new(MachineState::new(head, world.mono())),
             view: watch::Sender::new(map.view()),
@@ -99,13 +108,18 @@ impl Machine {
         self.state().applied.clone()
     }
 
-    pub(crate) fn now(&self) -> Wall {
-        self.clock.now(&*self.world)
+    pub(crate) fn known_time(&self) -> Option<Wall> {
+        let time = if self.has_given_clock {
+            self.world.wall()
+        } else {
+            self.time.now(self.world.uptime())?
+        };
+        Some(self.clock.follow(time, &*self.world))
     }
 
-    /// The time on a node whose own clock is wrong, and whose leader's shows `wall`.
-    pub(crate) fn follow(&self, wall: Wall) -> Wall {
-        self.clock.follow(wall, &*self.world)
+    /// The cluster's time. While that is unknown, it stands still.
+    pub(crate) fn now(&self) -> Wall {
+        self.known_time().unwrap_or_else(|| self.last().time)
     }
 
     /// Waits until `revision` is applied, so that a watch made afterwards is not woken by it.

@@ -1,16 +1,12 @@
 //! Periodic work of a node: checkpoints and compaction, bounding the log in memory, and expiry while nothing is written.
 
-use crate::{Cluster, leadership::Route};
+use crate::{Cluster, history::Ages, leadership::Route};
 use std::{io, sync::Arc, time::Duration};
 
 /// After this many ticks without an applied change, the changes in memory are checkpointed.
 const IDLE_TICKS: u32 = 100;
 /// So they are when the first of them is this many ticks old. Deletes free space only then, and heartbeats never pause.
 const AGE_TICKS_MAX: u32 = 300;
-/// For a node that is catching up, the leader keeps this multiple of the usual log size.
-const CATCH_UP_LOG_FACTOR: usize = 16;
-/// A node does not respond while it installs a snapshot, and counts as catching up for this many election timeouts.
-const INSTALL_TIMEOUTS: u32 = 150;
 /// Retry delay of a checkpoint that found the disk full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -30,6 +26,7 @@ impl Cluster {
             let logged = machine.log.state().recent_bytes;
             if bytes.max(logged) >= self.options.checkpoint_bytes || is_quiet {
                 self.write_checkpoint(is_quiet).await?;
+                self.last_checkpoint.send_replace(self.world.mono());
                 (needs_compaction, age_ticks) = (true, 0);
             } else if needs_compaction {
                 let map = Arc::clone(&machine.map);
@@ -62,36 +59,19 @@ impl Cluster {
 
     pub(crate) async fn maintain_log(self: Arc<Self>) -> io::Result<()> {
         let (machine, mut purged_at) = (&self.machine, None);
+        let mut ages = Ages::default();
         for tick in 0_u64.. {
             self.world.sleep(self.tick()).await;
             let Some(applied) = machine.applied().id else { continue };
             machine.log.note_committed(applied);
             if tick % 10 == 0 && purged_at != Some(applied) {
-                purged_at = self.purge().await.then_some(applied);
+                let old = ages.old_revision(self.world.mono(), machine.last().revision);
+                purged_at = self.purge(old).await.then_some(applied);
             }
             if matches!(self.route(), Route::Here { .. }) && machine.is_due(machine.now()) {
                 self.expire().await;
             }
         }
         Ok(())
-    }
-
-    /// Drops old entries from memory; returns `true` if there were none to drop. A node that needs them gets a
-    /// snapshot.
-    async fn purge(&self) -> bool {
-        let (log, kept) = (&self.machine.log, self.options.log_bytes_kept);
-        let Some(mut last) = log.excess(kept) else { return true };
-        let slowest = self
-            .responsive(&self.metrics(), INSTALL_TIMEOUTS)
-            .into_iter()
-            .map(|(_, matched)| matched.unwrap_or(0))
-            .min();
-        if let Some(slowest) = slowest.filter(|slowest| *slowest < last) {
-            last = slowest.max(log.excess(kept * CATCH_UP_LOG_FACTOR).unwrap_or(0));
-        }
-        // openraft purges only what it knows to be in a snapshot. Both fail only when it has stopped.
-        drop(self.raft.trigger().snapshot().await);
-        drop(self.raft.trigger().purge_log(last).await);
-        false
     }
 }

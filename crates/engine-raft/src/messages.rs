@@ -103,6 +103,7 @@ pub(crate) enum Request {
     Piece {
         piece: Piece,
     },
+    Clock,
 }
 
 /// A part of an encoded [`Envelope`] of `total` bytes.
@@ -130,6 +131,11 @@ pub(crate) enum Reply {
     },
     Status {
         status: Option<NodeStatus>,
+    },
+    /// The node's wall clock, and the cluster's time if it knows that.
+    Clock {
+        wall: Wall,
+        cluster: Option<Wall>,
     },
 }
 
@@ -255,6 +261,7 @@ layout! { Request, NEWER_REQUEST:
     7 Status {}
     8 Command { command }
     9 Piece { piece }
+    10 Clock {}
 }
 layout! { Reply, "a reply of a newer release":
     0 Done {}
@@ -263,6 +270,7 @@ layout! { Reply, "a reply of a newer release":
     3 Vote { vote, last, is_granted }
     4 Verdicts { verdicts }
     5 Status { status }
+    6 Clock { wall, cluster }
 }
 layout! { Verdict, "a verdict of a newer release":
     0 Accepted { committed } 1 Refused { error } 2 Retry {} 3 Uncertain {} 4 Forgotten {} 5 NoMajority {}

@@ -63,7 +63,7 @@ impl Cluster {
     async fn round(&self) -> Verdict {
         match self.route() {
             Route::Here { term } => {
-                let now = self.machine.now();
+                let Some(now) = self.machine.known_time() else { return Verdict::Retry };
                 // A batch confirms leadership too.
                 if self.machine.is_due(now) {
                     let verdict = self.expire().await;

@@ -166,6 +166,7 @@ impl Cluster {
                 Reply::Verdicts { verdicts: vec![self.read_forwarded().await] }
             }
             Request::Piece { .. } => return Err(io::ErrorKind::InvalidData.into()),
+            Request::Clock => self.clock_reply(),
             Request::Status => Reply::Status { status: Some(self.node_status()) },
             Request::Command { command } => {
                 Box::pin(self.execute_command(command, may_forward)).await?;

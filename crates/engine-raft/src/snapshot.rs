@@ -117,8 +117,8 @@ impl StateMachine {
         let (contents, applied) = Contents::replay(records)?;
         let log = Log::new(contents, log, blocking.clone(), world.clone());
         let head = SnapshotHead { applied, last: map.view().last(), ids };
-        let clock = options.clock.clone().unwrap_or_else(|| world.clone());
-        let machine = Arc::new(Machine::new(map, log, head, blocking, clock));
+        let machine =
+            Arc::new(Machine::new(map, log, head, blocking, world.clone(), options.clock.clone()));
         machine.look_up_expiries().await?;
         Ok(Self { machine, recent_bytes_max: 2 * options.checkpoint_bytes, world })
     }

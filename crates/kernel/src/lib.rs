@@ -19,6 +19,7 @@ pub mod logical;
 pub mod markers;
 mod multiplexing;
 mod problem;
+mod retimed;
 mod time;
 #[cfg(feature = "tokio")]
 mod tokio_world;
@@ -28,6 +29,7 @@ mod world;
 pub use deadline::{Deadline, Elapsed, within};
 pub use multiplexing::{is_multiplexed, multiplexed};
 pub use problem::{Kind, Problem};
+pub use retimed::{Retimed, TimeSource};
 pub use time::{Mono, Wall};
 #[cfg(feature = "tokio")]
 pub use tokio_world::TokioWorld;

@@ -17,6 +17,18 @@ impl Wall {
         Self(self.0.saturating_add(u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
     }
 
+    /// The instant `d` earlier, saturating.
+    #[must_use]
+    pub fn minus(self, d: Duration) -> Self {
+        Self(self.0.saturating_sub(Self(0).plus(d).0))
+    }
+
+    /// How far it is from `other`, in either direction.
+    #[must_use]
+    pub fn distance(self, other: Self) -> Duration {
+        Duration::from_millis(self.0.abs_diff(other.0))
+    }
+
     /// The time since `earlier`; zero if `earlier` is later.
     #[must_use]
     #[inline]

@@ -38,6 +38,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub struct TokioWorld {
     /// The monotonic clock at the start.
     started_ns: u64,
+    uptime_ns: fn() -> u64,
     runtime: Handle,
     tasks: TaskTracker,
     end: Arc<Shutdown>,
@@ -53,7 +54,17 @@ impl TokioWorld {
     /// Outside a tokio runtime.
     #[must_use]
     pub fn new() -> Arc<Self> {
+        Self::with_uptime(monotonic_ns)
+    }
+
+    /// The same, with the operating system's clock for [`World::uptime`].
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    #[must_use]
+    pub fn with_uptime(uptime_ns: fn() -> u64) -> Arc<Self> {
         Arc::new(Self {
+            uptime_ns,
             started_ns: monotonic_ns(),
             runtime: Handle::current(),
             tasks: TaskTracker::new(),
@@ -215,6 +226,10 @@ impl World for TokioWorld {
 
     fn mono(&self) -> Mono {
         Mono(monotonic_ns().saturating_sub(self.started_ns))
+    }
+
+    fn uptime(&self) -> Mono {
+        Mono((self.uptime_ns)())
     }
 
     fn hybrid(&self) -> Option<&SharedClock> {

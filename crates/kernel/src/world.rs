@@ -14,7 +14,7 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Clocks, randomness and tasks.
 pub trait World: Send + Sync + 'static {
-    /// The wall clock now.
+    /// The wall clock now. In a runtime this is the time of its store, whatever the clock of the host says.
     fn wall(&self) -> Wall;
 
     /// The wall clock in microseconds since 1970, as far as the clock's resolution allows.
@@ -24,6 +24,16 @@ pub trait World: Send + Sync + 'static {
 
     /// The monotonic clock now.
     fn mono(&self) -> Mono;
+
+    /// The host's own wall clock. It may be wrong, so it is only for finding out whether it is.
+    fn host_wall(&self) -> Wall {
+        self.wall()
+    }
+
+    /// A monotonic clock that goes on while the machine is suspended. It has another start than [`World::mono`].
+    fn uptime(&self) -> Mono {
+        self.mono()
+    }
 
     /// The hybrid clock of this process, whose stamps order events causally; see [`crate::logical`]. `None` in worlds
     /// that receive nothing from other processes.

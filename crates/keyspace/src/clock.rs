@@ -1,4 +1,14 @@
-//! A store's monotonic clock: it follows the wall clock, but never goes back.
+//! The store's time, which is the only wall time for anything durable.
+//!
+//! | who | goes by | with |
+//! |---|---|---|
+//! | a store on one machine | that machine's clock | [`StepFilter`] |
+//! | a cluster | the median of the voters' clocks | [`Reading::median`], [`TrackedClock::steer`] |
+//! | a store in PostgreSQL | the database's clock | [`TrackedClock::steer`] |
+//! | a process that uses a store | what the store reports | [`TrackedClock::follow`] |
+//! | a block | its `World` | [`StoreTime`] |
+//!
+//! Every engine passes its time through a [`SteadyClock`], which never goes back:
 //!
 //! ```text
 //!   wall clock   10:29  10:30 | set back: 9:30   9:40   9:50 ...          19:30
@@ -6,6 +16,13 @@
 //! ```
 //!
 //! If time stood still until the wall clock has caught up, the lock of a dead holder would be kept for an hour.
+
+mod gate;
+mod sources;
+mod tracked;
+
+pub use sources::{StepFilter, StoreTime, TOLERANCE};
+pub use tracked::{Reading, STEP_PATIENCE, TrackedClock};
 
 use outrigger_kernel::{Mono, Wall, World};
 use std::sync::{

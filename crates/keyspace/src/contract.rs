@@ -1,9 +1,9 @@
-//! The [`KeySpace`] and [`Snapshot`] traits: the interface between blocks and engines. All else is built on its nine
-//! methods.
+//! The [`KeySpace`] and [`Snapshot`] traits: the interface between blocks and engines. All else is built on them.
 
 use crate::{
     commit::{CommitError, Committed, Transaction},
     limits,
+    sequencer::Plan,
 };
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Wall};
@@ -14,6 +14,9 @@ use std::{
     sync::Arc,
     task::Poll,
 };
+
+/// Commits in their order.
+pub type Commits = Box<dyn Iterator<Item = Result<Plan, ReadError>> + Send>;
 
 /// An engine: a map of bytes to bytes with serializable commits.
 pub trait KeySpace: Send + Sync + 'static {
@@ -28,9 +31,19 @@ pub trait KeySpace: Send + Sync + 'static {
     /// Reports that a key in `range` has changed, and up to which revision. Level-triggered: the reader reads again.
     fn watch(&self, range: KeyRange) -> Watch;
 
-    /// The current time for expiry: the world's clock, or the engine's own if the world's clock was set back. Compute
-    /// expiry times from this; a time computed from the world's clock may already have passed.
+    /// The [store's time](crate::clock), by which keys expire.
     fn now(&self) -> Wall;
+
+    /// Whether this process has learnt that time yet. Until then, [`KeySpace::now`] is a guess.
+    fn knows_time(&self) -> bool {
+        true
+    }
+
+    /// The commits after `revision`, for an incremental backup, if the engine has them in memory. It then tries to keep later ones for
+    /// the next call.
+    fn commits_after(&self, _revision: u64) -> Option<Commits> {
+        None
+    }
 
     /// The engine's kind and current status.
     fn status(&self) -> Status;

@@ -41,13 +41,13 @@ pub mod wire;
 
 pub use commit::{CommitError, CommitId, Committed, Durability, Stamp, Transaction, Write};
 pub use contract::{
-    Direction, Entry, KeyRange, KeySpace, Level, Page, ReadError, Snapshot, Status, Value, Watch,
-    WatchSource,
+    Commits, Direction, Entry, KeyRange, KeySpace, Level, Page, ReadError, Snapshot, Status, Value,
+    Watch, WatchSource,
 };
 #[cfg(feature = "exam")]
 #[expect(deprecated, reason = "released programs use them")]
 pub use deprecated::exam;
 pub use encoding::{Corrupt, KeyPart, KeyReader, KeyTuple};
 pub use fault::StoreFault;
-pub use space::{Space, TransactError, Tx};
+pub use space::{Hold, Space, TransactError, Tx};
 pub use table::{Record, Table};

@@ -74,6 +74,11 @@ pub trait ReplicaMap: Send + Sync {
     /// The size of the storage's files and the free space of their disk, in bytes.
     fn disk_bytes(&self) -> (u64, u64);
 
+    /// The figures of the storage, for metrics. Looks at the files.
+    fn stats(&self) -> ReplicaStats {
+        ReplicaStats::default()
+    }
+
     /// The free space of the disk in bytes, without looking at the files.
     fn free_bytes(&self) -> u64 {
         self.disk_bytes().1
@@ -112,4 +117,28 @@ pub trait ReplicaView: Snapshot + Latest {
         cluster: u64,
         since: &dyn Fn(u64) -> Option<Vec<Plan>>,
     ) -> Result<u64, ReadError>;
+}
+
+/// The figures of a storage. Counts are since it was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicaStats {
+    /// The plans that were applied.
+    pub commits: u64,
+    /// The syncs of the log.
+    pub flushes: u64,
+    /// The checkpoints that were written.
+    pub checkpoints: u64,
+    /// The size of the log.
+    pub log_bytes: u64,
+    /// The size of the index.
+    pub index_bytes: u64,
+    /// See [`ReplicaMap::recent_bytes`].
+    pub recent_bytes: u64,
+    /// The bytes written into the log.
+    pub log_bytes_written: u64,
+    /// The bytes written to preallocate its segments.
+    pub log_bytes_prepared: u64,
+    /// The bytes written into the index.
+    pub index_bytes_written: u64,
 }

@@ -4,6 +4,9 @@
 //! changed what it read, it runs again on a fresh snapshot, within the caller's deadline.
 
 mod availability;
+mod hold;
+
+pub use hold::Hold;
 
 use crate::{
     CommitError, Committed, Corrupt, Direction, Durability, KeyRange, KeySpace, KeyTuple, Level,

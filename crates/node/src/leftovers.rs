@@ -136,7 +136,7 @@ pub(crate) fn note_reload(host: &Host) {
     host.part().get_or_init(Reloaded::default).0.notify_one();
 }
 
-/// Keeps the leftovers of an app among its problems.
+/// Keeps the leftovers of an app among its problems, and has the blocks pass them on.
 pub(crate) async fn keep_listed(host: Arc<Host>) {
     let world = &*host.world;
     let Reloaded(reloaded) = host.part().get_or_init(Reloaded::default);
@@ -154,7 +154,11 @@ pub(crate) async fn keep_listed(host: Arc<Host>) {
             logged = found.iter().map(Leftover::to_string).collect();
             listed.clear();
             listed.extend(found.iter().map(|it| problems::report(&host, problem(&host, it))));
-            world.sleep(pause).await;
+            let mut attempts = vec![world.sleep(pause)];
+            for leftover in found.iter().filter(|it| matches!(it.waits, Waits::Since(_))) {
+                attempts.extend(BLOCKS.iter().map(|block| block.pass_on(&host, leftover)));
+            }
+            join_all(attempts).await;
         };
         // A search keeps its components alive, so it ends with a reload.
         tokio::select! {
@@ -177,6 +181,7 @@ fn problem(host: &Host, leftover: &Leftover) -> ListedProblem {
             .next(&leftover.remedy)
     };
     match leftover.waits {
+        Waits::Since(Wall(0)) => listed(Severity::Error),
         Waits::Since(since) => listed(Severity::Error).since(since),
         Waits::Elsewhere | Waits::Patiently | Waits::Perhaps => listed(Severity::Warning),
     }

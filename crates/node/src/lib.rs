@@ -13,6 +13,7 @@
 //! built here is handed down as a key space, a world, a directory; nothing below looks back up.
 #![forbid(unsafe_code)]
 
+pub mod backups;
 mod blocks;
 mod breaker_condition;
 pub mod check;
@@ -43,7 +44,7 @@ pub use blocks::BLOCKS;
 pub use components::gateway::route_table;
 pub use components::ineffective::warnings as ineffective;
 pub(crate) use engines::Engines;
-pub use engines::{FolderRole, follow, share};
+pub use engines::{FolderRole, follow, share, space_of};
 pub use listeners::Ports;
 pub use resources::{find_resources, resource_paths};
 pub use sidecar::Sidecar;
@@ -125,6 +126,8 @@ pub struct Node {
     sockets: Sockets,
     /// Cancelled before the store is closed, which is no outage. It also stops the console.
     closing: CancellationToken,
+    /// Cancelled when the store has been replaced with one that is on hold.
+    put_on_hold: CancellationToken,
 }
 
 /// A message for the user.
@@ -174,9 +177,11 @@ impl Node {
         world: Arc<dyn World>,
         on_shutdown: OnShutdown,
     ) -> Arc<Self> {
+        let engines = Arc::new(Engines::new(&settings, world));
+        let world = engines.world();
         let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
         Arc::new(Self {
-            engines: Arc::new(Engines::new(&settings, Arc::clone(&world))),
+            engines,
             directory: Directory::new(),
             invoker: Invoker::new(outbound, Arc::clone(&world)),
             body_memory: Arc::new(BodyMemory::new(settings.body_memory)),
@@ -194,6 +199,7 @@ impl Node {
             // Start from the wall clock, so that after a restart no reader waits on an old number.
             registered: watch::Sender::new(world.wall().0),
             identities: OnceLock::new(),
+            put_on_hold: CancellationToken::new(),
             closing: CancellationToken::new(),
             sockets: Sockets::new(environment.get(FOLDER_VARIABLE), Arc::clone(&world)),
             settings,
@@ -226,6 +232,8 @@ impl Node {
         }
         self.directory.set_starting(true);
         self.engines.prepare().await;
+        self.follow_hold().await;
+        backups::Schedule::start(self)?;
         self.report_folder_role();
         let is_node = self.settings.cluster.asks_for_node()
             || self.engines.shared_folder().is_some_and(cluster::ClusterFile::exists);
@@ -514,7 +522,13 @@ impl Node {
     /// caller may have found an app just before it left.
     pub async fn finish_calls(&self, deadline: Deadline) {
         let sidecars = self.sidecars().clone();
+        // The calls of its own apps come first, since they may make relayed ones.
         self.finish_calls_to(&sidecars, deadline).await;
+        if let Some(server) = self.engines.store_server() {
+            outrigger_kernel::within(&*self.world, deadline, server.drain())
+                .await
+                .unwrap_or_default();
+        }
     }
 
     async fn finish_calls_to(&self, sidecars: &[Arc<Sidecar>], deadline: Deadline) {
@@ -620,6 +634,8 @@ impl Node {
             self.report_folder_role();
             tokio::select! {
                 reason = shared.failure() => return reason,
+                () = self.put_on_hold.cancelled() => return "it has been restored with --hold, so this runtime has to start again".to_owned(),
+                () = self.engines.until_cut_off() => return "no other host reaches this one any more, so it leaves the database to a standby".to_owned(),
                 _ = changes.next() => {}
             }
         }
@@ -664,13 +680,17 @@ impl Node {
             DataLocation::Memory => return,
         };
         if let (Ok(Some(space)), Some(metrics)) = (self.engines.durable(), self.metrics.get()) {
-            let watching = Box::pin(watch_store(metrics, space, place));
-            let watching = self.closing.clone().run_until_cancelled_owned(watching);
-            drop(
-                self.world
-                    .spawn("store outages", Box::pin(async { watching.await.unwrap_or_default() })),
-            );
+            self.spawn_until_closed("store outages", watch_store(metrics, space, place));
         }
+    }
+
+    fn spawn_until_closed(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let work = self.closing.clone().run_until_cancelled_owned(Box::pin(work));
+        drop(self.world.spawn(name, Box::pin(async { work.await.unwrap_or_default() })));
     }
 
     /// The sink for the spans of an app with this configuration.

@@ -26,6 +26,7 @@ use outrigger_command::{
 };
 use outrigger_coordination::App;
 use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::{Hold, Space};
 use outrigger_resources::{
     AccessControl, Action, Configuration, Head, Issue, Severity, system::is_unresolved,
 };
@@ -57,6 +58,7 @@ pub struct Sidecar {
     ports: Ports,
     channel: Option<Arc<AppChannel>>,
     world: Arc<dyn World>,
+    store: Option<Space>,
     /// Stops the listeners.
     stop: CancellationToken,
     serving: TaskTracker,
@@ -143,6 +145,7 @@ impl Sidecar {
             ports: listeners.ports.clone(),
             channel,
             world: Arc::clone(&node.world),
+            store: node.engines.durable().ok().flatten(),
             stop: CancellationToken::new(),
             serving: TaskTracker::new(),
             ready: watch::Sender::new(false),
@@ -261,6 +264,10 @@ impl Sidecar {
         }
         let sidecar = Arc::clone(self);
         let start = async move {
+            if let Some(store) = sidecar.held_store() {
+                sidecar.become_ready();
+                store.until_released().await;
+            }
             let settled =
                 join_all(BLOCKS.iter().map(|block| block.attach(&sidecar.host, verdicts.clone())));
             // An app that does not return its subscriptions still counts as ready.
@@ -276,6 +283,11 @@ impl Sidecar {
             sidecar.become_ready();
         };
         drop(self.world.spawn("app attached", Box::pin(start)));
+    }
+
+    /// The store, if it is on hold. The app can then be called, but the runtime brings it no work.
+    fn held_store(&self) -> Option<&Space> {
+        self.store.as_ref().filter(|it| it.hold() == Hold::Held)
     }
 
     /// The app is gone: it gets no events until it is attached again, and calls to it fail.
@@ -448,7 +460,7 @@ impl Sidecar {
         state.endpoints = built.endpoints;
         state.secrets = Arc::new(built.secrets);
         state.default_resources = loaded.defaults;
-        state.attached && !state.leaving
+        state.attached && !state.leaving && self.held_store().is_none()
     }
 
     /// Applies resources, and lets the blocks follow them.

@@ -84,7 +84,12 @@ async fn start(flags: &Flags) -> Result<lifecycle::StartedRuntime, Failure> {
         restart: false,
         when_taken: WhenTaken::Forward,
     };
-    Box::pin(lifecycle::start(&launch, options, &TokioWorld::new())).await
+    Box::pin(lifecycle::start(
+        &launch,
+        options,
+        &TokioWorld::with_uptime(outrigger_platform::uptime_ns),
+    ))
+    .await
 }
 
 #[cfg(test)]

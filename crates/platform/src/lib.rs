@@ -12,6 +12,7 @@
 //! | a port that another program has on all addresses | `bind` fails | a connection is tried first |
 //! | giving up on unacknowledged TCP data | `TCP_USER_TIMEOUT` | nothing: keepalive and deadlines remain |
 //! | this process's use of resources | `/proc/self` | `getrusage` and `ps` |
+//! | a clock that counts suspend | `CLOCK_BOOTTIME` | `CLOCK_MONOTONIC` |
 //! | a sync that survives a power cut | `fdatasync`, `fsync` | on macOS, `F_FULLFSYNC` |
 //!
 //! The sync needs no function here: `File::sync_data` and `File::sync_all` make those calls. A plain `fsync` on macOS leaves the
@@ -26,6 +27,7 @@ mod portable;
 mod socket_folder;
 #[cfg(test)]
 mod tests;
+mod uptime;
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 use linux as system;
@@ -47,6 +49,7 @@ pub use system::{
     },
     usage::{avoid_huge_pages, own_usage},
 };
+pub use uptime::uptime_ns;
 
 /// The program that opens a URL in the user's browser.
 pub const URL_OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };

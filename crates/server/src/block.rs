@@ -8,9 +8,10 @@ use crate::{
     http::route::{Route, Table},
     metrics::{Declared, Sample},
     problems::{Apps, ListedProblem},
+    recovery::Recovery,
 };
 use outrigger_command::{CommandSet, failure::Failure};
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use std::{
@@ -81,6 +82,11 @@ pub trait Block: Sync {
         Box::pin(ready(Ok(Vec::new())))
     }
 
+    /// Tries for a while to pass on a leftover that is due, if it is of this block and its destination is known.
+    fn pass_on<'a>(&self, _host: &'a Arc<Host>, _leftover: &'a Leftover) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
+    }
+
     /// `components` are about to replace those of `host`.
     fn use_components(&self, _host: &Arc<Host>, _components: &Components) {}
 
@@ -123,6 +129,20 @@ pub trait Block: Sync {
     /// The requests under way have ended, or their time is up. The store is still open.
     fn closed<'a>(&self, _host: &'a Host) -> BoxFuture<'a, ()> {
         Box::pin(ready(()))
+    }
+
+    /// Its part in a restore, if it has work that must not just go on.
+    fn recovery(&self) -> Option<&'static dyn Recovery> {
+        None
+    }
+
+    /// Sets the timers again that a wrong clock has set, as their records show by a time after `latest`. Returns their number.
+    fn repair_times<'a>(
+        &self,
+        _space: &'a Space,
+        _latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(ready(Ok(0)))
     }
 
     /// Whether the block calls the app at `path`; `None` while it does not know yet.

@@ -49,6 +49,7 @@ pub mod policies;
 pub mod problems;
 mod queue;
 mod random_id;
+pub mod recovery;
 pub mod registry;
 mod telemetry;
 mod type_map;

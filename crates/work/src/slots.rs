@@ -107,6 +107,11 @@ impl Slots {
         F: Future<Output = ()> + Send + 'static,
     {
         let (world, mut stop) = (&**self.space.world(), pin!(maybe_done(stop)));
+        tokio::select! {
+            biased;
+            () = self.space.until_released() => {}
+            () = &mut stop => return,
+        }
         let mut joining = self.joining.clone();
         let (mut tasks, mut ends) = (BTreeMap::<u32, Task>::new(), FuturesUnordered::new());
         let mut is_failing = false;

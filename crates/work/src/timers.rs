@@ -12,7 +12,7 @@ use outrigger_keyspace::{
 };
 use std::{fmt, time::Duration};
 
-/// The longest sleep before a timer, since the wall clock may be changed meanwhile.
+/// The longest sleep before a timer, since the store's time may step meanwhile, as after a suspend.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 /// The unit of a table's due times, which count from 1970.

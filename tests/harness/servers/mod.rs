@@ -3,6 +3,7 @@
 //! Tests of one process share a server. Servers end with the test process, even when that is killed: each runs under a
 //! shell that waits for the end of its standard input.
 
+pub mod bucket;
 pub mod cassandra;
 pub mod kafka;
 pub mod kubernetes;
@@ -11,6 +12,7 @@ pub mod postgres;
 pub mod redis;
 pub mod vault;
 
+pub use bucket::Bucket;
 pub use cassandra::Cassandra;
 pub use kafka::Kafka;
 pub use kubernetes::Kubernetes;

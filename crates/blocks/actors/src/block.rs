@@ -6,8 +6,8 @@ use crate::{
     metrics,
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::Space;
+use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::{self as pb, actor_runtime::ActorRuntimeStatus};
 use outrigger_server::{
     Block, Description, FromStore, HealthWatch, Host,
@@ -140,5 +140,13 @@ impl Block for ActorsBlock {
                 .into_iter()
                 .collect())
         })
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::reminders::repair_times(space, latest))
     }
 }

@@ -10,7 +10,7 @@ use crate::{
 };
 use outrigger_jobs::{CallFailure, Job, LastCall};
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
+use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_work::{Limit, RETRY_DELAY, Scan, TimeUnit, Timers, until_done};
 use std::{
     collections::BTreeSet,
@@ -79,6 +79,14 @@ fn replace(tx: &Tx, key: &Key, old: Option<&Job>, new: Option<&Job>) {
         tx.delete(&REMINDERS, key);
         tx.making_room();
     }
+}
+
+/// Works out the next time of the reminders that ran after `latest` again.
+pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
+    let repair = |tx: &Tx, key: &Key, job: Job| {
+        replace(tx, key, Some(&job), Some(&job.clone().with_last_call_at(space.now())))
+    };
+    outrigger_work::rewrite(space, &REMINDERS, |job| job.ran_after(latest), repair).await
 }
 
 /// The reminder `key` with its revision, if it is still due as `due` says.

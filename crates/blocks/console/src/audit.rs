@@ -18,6 +18,25 @@ const REQUEST_BYTES_MAX: usize = 1_024;
 /// How long an action waits for its record.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Records that `name` is about to do `operation` to `app`, which may be empty, outside the console.
+pub async fn record_action(
+    space: &Space,
+    name: &str,
+    app: String,
+    operation: &str,
+    request: String,
+) {
+    let action = Action {
+        time_ms: space.now().0,
+        name: name.to_owned(),
+        app,
+        operation: operation.to_owned(),
+        request,
+        status: 0,
+    };
+    record(space, None, action).await;
+}
+
 /// Records `action`: as a new one, or in place of the one with this `number`. Returns its number, if it was stored.
 pub(crate) async fn record(space: &Space, number: Option<u64>, mut action: Action) -> Option<u64> {
     action.request.truncate(action.request.floor_char_boundary(REQUEST_BYTES_MAX));

@@ -1,11 +1,11 @@
 //! The description of the block, and the way in which its tokens open operators' routes.
 
-use crate::{api, audit, command::Command, tables::Action, tokens::Tokens};
+use crate::{api, audit, command::Command, tokens::Tokens};
 use outrigger_command::CommandSet;
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Block, Description, Host,
-    http::{Exchange, OperatorTokens, route::Role},
+    http::{AdminAudit, Exchange, OperatorTokens, route::Role},
 };
 
 /// The block of the console.
@@ -27,6 +27,9 @@ impl Block for ConsoleBlock {
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Tokens::new(space.clone()));
         host.part().get_or_init(|| OperatorTokens(|x, secret| Box::pin(opens(x, secret))));
+        host.part().get_or_init(|| {
+            AdminAudit(|host, operation, request| Box::pin(record_admin(host, operation, request)))
+        });
     }
 }
 
@@ -44,15 +47,21 @@ async fn opens(x: &Exchange<'_>, secret: &str) -> bool {
     let Ok(Some(token)) = tokens.check(secret, x.host.is_store_away()).await else { return false };
     let may_act = token.role() == Role::Write;
     if may_act && x.parts.method != http::Method::GET {
-        let (time_ms, app, operation) =
-            (x.host.world.wall().0, x.host.storage_name(), x.matched.route.name.to_owned());
         let request = format!("{} {}", x.parts.method, x.path);
-        audit::record(
+        audit::record_action(
             &tokens.space,
-            None,
-            Action { time_ms, name: token.name, app, operation, request, status: 0 },
+            &token.name,
+            x.host.storage_name(),
+            x.matched.route.name,
+            request,
         )
         .await;
     }
     may_act
+}
+
+async fn record_admin(host: &Host, operation: &str, request: String) {
+    if let Some(tokens) = host.part::<Tokens>().get() {
+        audit::record_action(&tokens.space, "admin", host.storage_name(), operation, request).await;
+    }
 }

@@ -26,6 +26,7 @@ mod tests;
 mod tls;
 mod tokens;
 
+pub use audit::record_action;
 pub use block::ConsoleBlock;
 pub use front::{Console, ConsoleOptions};
 pub use guard::host_name;

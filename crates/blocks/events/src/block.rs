@@ -9,8 +9,8 @@ use crate::{
     command::Command,
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_keyspace::Space;
+use outrigger_kernel::{BoxFuture, Deadline, Wall};
+use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use outrigger_server::{
     Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host, Leftover, Queue,
@@ -144,5 +144,13 @@ impl Block for EventsBlock {
     fn add_metadata(&self, host: &Host, metadata: &mut GetMetadataResponse) {
         metadata.subscriptions = Subscriptions::of(host).list();
         metadata.subscriptions.extend(Subscriptions::without_port(host));
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::later::repair_times(space, latest))
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     tables::TOPICS,
 };
 use arc_swap::ArcSwapOption;
-use outrigger_kernel::{Deadline, TaskHandle, within};
+use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, within};
 use outrigger_keyspace::Space;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -177,9 +177,20 @@ impl Broker {
             closed: AtomicBool::new(false),
         });
         let world = shared.space.world();
-        let sweeper = world.spawn("events sweeper", Box::pin(sweep::run(Arc::clone(&shared))));
+        let when_released = |name, task: BoxFuture<'static, ()>| {
+            let space = shared.space.clone();
+            world.spawn(
+                name,
+                Box::pin(async move {
+                    space.until_released().await;
+                    task.await;
+                }),
+            )
+        };
+        let sweeper = when_released("events sweeper", Box::pin(sweep::run(Arc::clone(&shared))));
         let mover = world.spawn("events for later", Box::pin(later::run(Arc::clone(&shared))));
-        let collector = world.spawn("events blobs", Box::pin(collector::run(Arc::clone(&shared))));
+        let collector =
+            when_released("events blobs", Box::pin(collector::run(Arc::clone(&shared))));
         let kept = world.spawn("events streams", Box::pin(kept::follow(Arc::clone(&shared))));
         let groups =
             world.spawn("events groups", Box::pin(groups::expire_temporary(Arc::clone(&shared))));
@@ -247,6 +258,7 @@ impl Broker {
         check_name("broker", &self.shared.name)?;
         options.check_names()?;
         let shared = &self.shared;
+        shared.space.until_released().await;
         match shared.peers {
             Some(_) => member::subscribe(shared, options, consumer).await,
             None => shared.subscribe_here(shared.subscriber(options, consumer, None), None).await,

@@ -17,7 +17,7 @@ use crate::{
 use futures_util::future::try_join_all;
 use outrigger_kernel::{Deadline, Wall, logical, within};
 use outrigger_keyspace::{
-    Direction, KeyRange, Level, Record, Space, StoreFault, TransactError, Tx, Write,
+    Direction, KeyRange, Level, Record, Space, Stamp, StoreFault, TransactError, Tx, Write,
 };
 use outrigger_work::{Limit, Scan, TimeUnit, Timers, planted::Bug, until_done};
 use std::{
@@ -41,6 +41,32 @@ const ADOPTED_AFTER: Duration = Duration::from_secs(2);
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(10);
 const NEVER: Wall = Wall(u64::MAX);
 pub(crate) const COMMIT_WITHIN: Duration = Duration::from_secs(10);
+
+/// Counts the delay of the messages that were published after `latest` from now.
+pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
+    let message_of =
+        |later: &Later| Message::decode_record(later.message.clone()).unwrap_or_default();
+    let repair = |tx: &Tx, key: &(String, u64, Stamp), later: Later| {
+        let (broker, due_ms, stamp) = key.clone();
+        let mut message = message_of(&later);
+        let now = space.now();
+        let due = now.plus(Wall(due_ms).since(Wall(message.published_at_ms)));
+        message.published_at_ms = now.0;
+        let value = Later { message: message.encode_record(), ..later }.encode_record();
+        let moved =
+            [Write::Put { key: LATER.key(&(broker, due.0, stamp)), value, expires_at: None }];
+        let referrers = crate::claim_check::referrers(&moved);
+        tx.delete(&LATER, key);
+        moved.into_iter().chain(referrers).for_each(|write| tx.write(write));
+    };
+    outrigger_work::rewrite(
+        space,
+        &LATER,
+        |later| message_of(later).published_at_ms > latest.0,
+        repair,
+    )
+    .await
+}
 
 /// The delayed messages of one broker.
 pub(crate) struct Delayed {

@@ -336,11 +336,14 @@ pub(crate) struct Blob {
 }
 
 /// A blob that may exist.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Upload {
     /// Zero once the blob is to be deleted.
     #[prost(uint64, tag = "1")]
     pub(crate) started_at_ms: u64,
+    /// See [`crate::BlobStore::location`].
+    #[prost(string, tag = "2")]
+    pub(crate) location: String,
 }
 
 /// The row to which the same commit wrote a message with a blob.

@@ -2,8 +2,8 @@
 
 use crate::{Jobs, api, command::Command};
 use outrigger_command::CommandSet;
-use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::Space;
+use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Description, FromStore, HealthWatch, Host,
     calls::presence::unless_on_standby,
@@ -77,6 +77,14 @@ impl Block for JobsBlock {
 
     fn drain<'a>(&self, host: &'a Host, grace: Duration) -> BoxFuture<'a, ()> {
         Box::pin(Running::of(host).tasks.finish(&*host.world, grace))
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::operations::repair_times(space, latest))
     }
 }
 

@@ -123,11 +123,10 @@ impl Jobs {
     ) -> Result<(), StoreFault> {
         let body = async |tx: Tx| {
             let known = self.read(&tx, name).await?;
-            let latest_ms = self.space.world().wall().0 + CLOCKS_APART_MS;
-            let is_there = known.as_ref().is_some_and(|known| {
-                known.schedule == job.schedule
-                    && known.last.as_ref().is_none_or(|last| last.ended_ms <= latest_ms)
-            });
+            let latest = Wall(self.space.world().wall().0 + CLOCKS_APART_MS);
+            let is_there = known
+                .as_ref()
+                .is_some_and(|known| known.schedule == job.schedule && !known.ran_after(latest));
             if !is_there && fence.holds(&tx).await? {
                 known.inspect(|known| self.remove(&tx, name, known));
                 self.put(&tx, name, job);

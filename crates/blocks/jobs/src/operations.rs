@@ -299,3 +299,13 @@ impl fmt::Debug for Jobs {
         write!(f, "Jobs({})", self.app)
     }
 }
+
+/// Works out the next time of the jobs that ran after `latest` again.
+pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
+    let repair = |tx: &Tx, (app, name): &(String, String), job: Job| {
+        let jobs = Jobs::new(space.clone(), app);
+        jobs.remove(tx, name, &job);
+        jobs.put(tx, name, &job.with_last_call_at(space.now()));
+    };
+    outrigger_work::rewrite(space, &JOBS, |job| job.ran_after(latest), repair).await
+}

@@ -10,6 +10,7 @@ use outrigger_keyspace::Space;
 use outrigger_server::{
     Block, Description, FromStore, Host,
     problems::{Apps, ListedProblem},
+    recovery::Recovery,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -62,5 +63,9 @@ impl Block for SagasBlock {
         apps: &'a Apps,
     ) -> FromStore<'a, ListedProblem> {
         Box::pin(api::problems(host, apps))
+    }
+
+    fn recovery(&self) -> Option<&'static dyn Recovery> {
+        Some(&Self)
     }
 }

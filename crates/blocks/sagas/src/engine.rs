@@ -180,10 +180,7 @@ impl Sagas {
         if let Some(known) = self.cache().get(version) {
             return Ok(Some(Arc::clone(known)));
         }
-        let key = DEFINITIONS.key(&(self.0.workflows.app().to_owned(), version.to_owned()));
-        let value = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
-        let stored = value.map(|it| DEFINITIONS.decode(it.bytes)).transpose()?;
-        let found: Option<Definition> = stored.and_then(|it| serde_json::from_str(&it.json).ok());
+        let found = stored_definition(&self.0.space, self.0.workflows.app(), version).await?;
         Ok(found
             .map(|it| Arc::clone(self.cache().entry(version.to_owned()).or_insert(Arc::new(it)))))
     }
@@ -344,6 +341,17 @@ impl Sagas {
         engine.command(id, word, Json::Plain(about.into()).to_string()).await?;
         Ok(step)
     }
+}
+
+pub(crate) async fn stored_definition(
+    space: &Space,
+    app: &str,
+    version: &str,
+) -> Result<Option<Definition>, StoreFault> {
+    let key = DEFINITIONS.key(&(app.to_owned(), version.to_owned()));
+    let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
+    let stored = value.map(|it| DEFINITIONS.decode(it.bytes)).transpose()?;
+    Ok(stored.and_then(|it| serde_json::from_str(&it.json).ok()))
 }
 
 /// The response to a turn; without a decision, one that lets the instance wait for a process that has its definition.

@@ -1,10 +1,13 @@
 //! What the history of a saga says. A *position* is the index of an event, which orders the facts whatever the clocks have said.
 
-use crate::task::{Failure, FailureKind};
+use crate::task::{Failure, FailureKind, Task};
 use bytes::Bytes;
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use outrigger_resources::json::{Json, without_bom};
-use outrigger_workflow::{COMMAND_PREFIX, micros};
+use outrigger_workflow::{
+    COMMAND_PREFIX, micros,
+    restored::{moved, moved_by},
+};
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -134,8 +137,36 @@ impl Facts {
             Some(EventType::EventRaised(it)) => {
                 self.events.push(Raised { position, at_us, name: it.name, data: it.input });
             }
+            Some(EventType::ExecutionResumed(it)) => {
+                if let Some(by_us) = moved_by(&it) {
+                    self.move_times(by_us);
+                    self.now_us = at_us;
+                }
+            }
             _ => {}
         }
+    }
+
+    /// Moves all times so far, after the saga's clock has stood still. What had not timed out then has the same time left.
+    fn move_times(&mut self, by_us: i64) {
+        let shift = |time_us: &mut u64| *time_us = moved(*time_us, by_us);
+        for attempt in self.tries.values_mut().flatten() {
+            shift(&mut attempt.at_us);
+            attempt.end.iter_mut().for_each(|end| shift(&mut end.at_us));
+            // A retry copies the task of the last attempt.
+            if let Ok(mut task) = serde_json::from_str::<Task>(&attempt.task) {
+                task.until_ms =
+                    task.until_ms.map(|ms| moved(ms.saturating_mul(1_000), by_us).div_ceil(1_000));
+                attempt.task = serde_json::to_string(&task).unwrap_or_default();
+            }
+        }
+        for timer in self.timers.values_mut() {
+            shift(&mut timer.due_us);
+            if timer.fired.is_some() {
+                shift(&mut timer.seen_us);
+            }
+        }
+        self.events.iter_mut().for_each(|event| shift(&mut event.at_us));
     }
 
     /// The first `retry` or `fail` of an operator who has seen the failure of the attempt `number` at the action `name`.

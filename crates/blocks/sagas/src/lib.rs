@@ -27,6 +27,7 @@ mod block;
 mod command;
 mod engine;
 mod facts;
+mod restored;
 mod tables;
 mod task;
 mod walk;

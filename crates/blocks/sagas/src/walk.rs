@@ -57,6 +57,8 @@ pub(crate) struct Decision {
     pub(crate) actions: Vec<WorkflowActionType>,
     pub(crate) status: Status,
     pub(crate) is_past_pivot: bool,
+    /// Whether the pivot has been tried, and its outcome is not known.
+    pub(crate) is_pivot_open: bool,
     pub(crate) is_compensating: bool,
 }
 
@@ -105,6 +107,7 @@ pub(crate) struct Walk<'a> {
     /// Whether an attempt is in flight.
     pub(crate) is_busy: bool,
     is_past_pivot: bool,
+    is_pivot_open: bool,
     /// The position at which the steps so far were done.
     reached: usize,
     /// The first failure, with its position.
@@ -122,6 +125,7 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
         wanted: Vec::new(),
         is_busy: false,
         is_past_pivot: false,
+        is_pivot_open: false,
         reached: 0,
         failure: None,
         begun: Vec::new(),
@@ -147,14 +151,14 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
         let result = Some(output.to_string()).filter(|it| it.len() <= PAYLOAD_BYTES_MAX);
         walk.end(OrchestrationStatus::Completed, result, None);
     }
-    let Walk { wanted: actions, mut status, is_past_pivot, .. } = walk;
+    let Walk { wanted: actions, mut status, is_past_pivot, is_pivot_open, .. } = walk;
     if let Some(due_us) = deadline_us.filter(|due_us| *due_us <= facts.now_us) {
         status.is_overdue = !(is_compensating && saga.compensates_at_deadline);
         if status.is_overdue && status.step.is_empty() {
             status.since = clock::rfc3339(Wall(due_us / 1_000));
         }
     }
-    Decision { actions, status, is_past_pivot, is_compensating }
+    Decision { actions, status, is_past_pivot, is_pivot_open, is_compensating }
 }
 
 impl<'a> Walk<'a> {
@@ -219,6 +223,9 @@ impl<'a> Walk<'a> {
                 }
                 let (progress, tally) = self.act(&act, &|scope| Work::of(action, scope));
                 may_have_effect = tally.may_have_effect;
+                self.is_pivot_open |= act.mode == Mode::Pivot
+                    && may_have_effect
+                    && matches!(progress, Progress::Waiting);
                 progress
             }
             StepKind::Signal { name: signal, fails_if } => {

@@ -235,12 +235,12 @@ impl Shared {
                     .about("target", store),
             )
         });
-        let ahead = self.site.space.now().since(host.world.wall());
+        let ahead = self.site.space.now().since(host.world.host_wall());
         let clock = (ahead >= PATIENCE.1).then(|| {
             let what = format!("the time of {store} is {} s ahead of the clock, so lifetimes and the order of writes differ between sites", ahead.as_secs());
             ListedProblem::new(Severity::Warning, "site-clock-ahead", &app, what)
                 .cause("a clock of this site has been ahead, and the time of a store never goes back")
-                .next("wait, or start this site with a new data folder")
+                .next("outrigger clock show")
         });
         let disagreement = self.disagreement.lock().unwrap_or_else(PoisonError::into_inner).clone().map(|what| {
             ListedProblem::new(Severity::Error, "site-settings-differ", &app, what)

@@ -4,9 +4,11 @@ use crate::api::{
     self,
     cached::{self, Backlog, backlogs},
     factory::{self, CacheFactory, PlainType, StoreFactory},
+    leftovers::drain::{self, RelayBrokers},
     pending::Marks,
 };
 use outrigger_command::failure::Failure;
+use outrigger_events::api::factory::Brokers;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Space;
 use outrigger_server::{
@@ -40,6 +42,9 @@ impl Block for StateBlock {
     }
 
     fn assembled(&self, assembly: &mut Assembly<'_>) -> Result<(), Failure> {
+        if let Ok(brokers) = assembly.service::<Arc<dyn Brokers>>() {
+            assembly.built.insert(String::new(), Arc::new(RelayBrokers(Arc::clone(brokers))));
+        }
         factory::actor_store::place(assembly)
     }
 
@@ -60,11 +65,21 @@ impl Block for StateBlock {
         Box::pin(api::leftovers::find(space(host), host, components, deadline))
     }
 
+    fn pass_on<'a>(&self, host: &'a Arc<Host>, leftover: &'a Leftover) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            if let Some(space) = space(host) {
+                // The leftover stays listed, and the next search tries again.
+                drop(drain::drain(space, host, &host.components.load_full(), &leftover.name).await);
+            }
+        })
+    }
+
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         let components = host.components.load();
         cached::start_all(host, &components);
         if let Some(space) = space(host) {
             api::queues::publishers(&components).for_each(|(_, it)| it.register_in(space));
+            drain::record_destinations(space, host, &components);
         }
         Box::pin(async {})
     }

@@ -11,6 +11,8 @@
 //! | `0x0106` | app, cache | [`Flushed`]: the result of the last flush |
 //! | `0x0107` | app, cache | [`Flushing`]: a write to the store may be on its way |
 //! | `0x0108` | app, component, place | [`OpenOutbox`]: an external store may have events of that outbox; expires |
+//! | `0x0109` | app, cache, store | [`CacheQueue`]: the name under which its writes are in `0x0104` to `0x0107` |
+//! | `0x010a` | app, component, place or nothing | [`Destination`]: where the events of that outbox go |
 //!
 //! The key comes last and without a terminator, so every string prefix of a key is a byte prefix of its stored form:
 //! listing by prefix reads one range.
@@ -34,6 +36,8 @@ pub(crate) const WRITTEN: Table<(String, String), Sum> = Table::new(0x0105);
 pub(crate) const FLUSHED: Table<(String, String), Flushed> = Table::new(0x0106);
 pub(crate) const FLUSHING: Table<(String, String), Flushing> = Table::new(0x0107);
 pub(crate) const OPEN_OUTBOXES: Table<(String, String, String), OpenOutbox> = Table::new(0x0108);
+pub(crate) const CACHE_QUEUES: Table<(String, String, String), CacheQueue> = Table::new(0x0109);
+pub(crate) const DESTINATIONS: Table<(String, String, String), Destination> = Table::new(0x010a);
 
 /// A counter of the key space, which `Write::Add` changes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -97,6 +101,23 @@ pub(crate) struct Flushing {}
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct OpenOutbox {
     #[prost(string, tag = "1")]
+    pub(crate) topic: String,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct CacheQueue {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    /// As in a [`PendingWrite`].
+    #[prost(fixed64, optional, tag = "2")]
+    pub(crate) place: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Destination {
+    #[prost(string, tag = "1")]
+    pub(crate) pubsub: String,
+    #[prost(string, tag = "2")]
     pub(crate) topic: String,
 }
 

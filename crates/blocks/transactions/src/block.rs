@@ -2,11 +2,12 @@
 
 use crate::{Coordinator, api, command::Command};
 use outrigger_command::CommandSet;
-use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::Space;
+use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Description, FromStore, Host,
     problems::{Apps, ListedProblem},
+    recovery::Recovery,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -71,5 +72,17 @@ impl Block for TransactionsBlock {
             let open = coordinator.open(app).await?.len() as u64;
             Ok((open > 0).then_some(("transactions", open)).into_iter().collect())
         })
+    }
+
+    fn recovery(&self) -> Option<&'static dyn Recovery> {
+        Some(&Self)
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::restored::repair_times(space, latest))
     }
 }

@@ -14,14 +14,15 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The timeout of a commit, and how often the commit of a decision is tried.
-const TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
 const DECIDING_ATTEMPTS: u32 = 4;
 /// The most time to which the wait for a participant's confirmation grows.
 const TOLD_WITHIN: Duration = Duration::from_secs(300);
 /// How long the record of a settled transaction is kept.
 const KEPT: Duration = Duration::from_secs(86_400);
 /// The shortest and the longest pause before participants in doubt are told again. In between it is a quarter of the time so far.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+pub(crate) const PAUSES: (Duration, Duration) =
+    (Duration::from_millis(200), Duration::from_secs(10));
 
 /// The part of a transaction that one participant has.
 #[derive(Clone, Copy, Debug)]
@@ -187,8 +188,10 @@ impl Coordinator {
                 return Ok((known, false));
             }
             let identity = tx.get(&IDENTITIES, app).await?.map(|(it, _)| it).unwrap_or_else(|| {
-                let identity =
-                    Identity { prefix: format!("outrigger:{:016x}:", self.world().random()) };
+                let identity = Identity {
+                    prefix: format!("outrigger:{:016x}:", self.world().random()),
+                    lost_after_ms: None,
+                };
                 tx.put(&IDENTITIES, app, &identity, None);
                 identity
             });
@@ -325,8 +328,10 @@ impl Coordinator {
     ) -> Result<(), StoreFault> {
         let change = &change;
         let body = |tx: Tx| async move {
-            if let Some(mut record) =
-                self.read(&tx, id).await?.filter(|it| it.name == name && it.due_ms > 0)
+            if let Some(mut record) = self
+                .read(&tx, id)
+                .await?
+                .filter(|it| it.name == name && it.due_ms > 0 && !it.waits_for_operator())
                 && let Some(pause) = change(&mut record)
             {
                 tx.relaxed();
@@ -365,10 +370,11 @@ impl Coordinator {
         Ok(value.map(|it| TRANSACTIONS.decode(it.bytes)).transpose()?)
     }
 
-    /// Whether `app` has ever coordinated a transaction with this store.
-    pub(crate) async fn knows(&self, app: &str) -> Result<bool, StoreFault> {
+    /// `None` if `app` has never coordinated a transaction with this store.
+    pub(crate) async fn identity(&self, app: &str) -> Result<Option<Identity>, StoreFault> {
         let key = IDENTITIES.key(&(app.to_owned(),));
-        Ok(self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?.is_some())
+        let value = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
+        Ok(value.map(|it| IDENTITIES.decode(it.bytes)).transpose()?)
     }
 
     pub(crate) async fn read(

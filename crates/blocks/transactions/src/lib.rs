@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `coordinator.rs` | both phases |
 //! | `recovery.rs` | transactions that nobody drives, and prepared ones that have no record |
+//! | `restored.rs` | those that wait for an operator after a restore |
 //! | `api/`, `command.rs` | the real participants, the routes and problems; the command `transaction` |
 #![forbid(unsafe_code)]
 
@@ -20,6 +21,7 @@ mod block;
 mod command;
 mod coordinator;
 mod recovery;
+mod restored;
 mod tables;
 
 pub use block::TransactionsBlock;

@@ -23,11 +23,8 @@ impl Coordinator {
     pub(crate) async fn recover(self) {
         let (space, app) = (&self.0.space, (self.0.app.clone(),));
         let mut changes = space.watch(IDENTITIES.range(&app));
-        let read = || async {
-            let value =
-                space.snapshot(Level::Linearizable).await?.get(&IDENTITIES.key(&app)).await?;
-            Ok::<_, StoreFault>(value.map(|it| IDENTITIES.decode(it.bytes)).transpose()?)
-        };
+        let read = || self.identity(&self.0.app);
+        space.until_released().await;
         let identity = loop {
             match until_done(self.world(), "transactions", read).await {
                 Some(identity) => break identity,

@@ -91,6 +91,9 @@ pub(crate) struct Identity {
     /// What the names of all the app's transactions begin with.
     #[prost(string, tag = "1")]
     pub(crate) prefix: String,
+    /// The time of the backup that the store was restored from, until an operator lets transactions without a record abort.
+    #[prost(uint64, optional, tag = "2")]
+    pub(crate) lost_after_ms: Option<u64>,
 }
 
 impl Transaction {

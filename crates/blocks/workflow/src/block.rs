@@ -3,13 +3,14 @@
 use crate::{Limit, Limits, Retention, Workflows, api, command::Command};
 use futures_util::{FutureExt, future::join_all};
 use outrigger_command::CommandSet;
-use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::Space;
+use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::{
     Block, Description, FromStore, Host,
     metrics::Sample,
     problems::{Apps, ListedProblem, running_apps},
+    recovery::Recovery,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -97,6 +98,18 @@ impl Block for WorkflowBlock {
 
     fn add_metadata(&self, host: &Host, metadata: &mut pb::GetMetadataResponse) {
         api::metadata::add(host, metadata);
+    }
+
+    fn recovery(&self) -> Option<&'static dyn Recovery> {
+        Some(&Self)
+    }
+
+    fn repair_times<'a>(
+        &self,
+        space: &'a Space,
+        latest: Wall,
+    ) -> BoxFuture<'a, Result<u64, StoreFault>> {
+        Box::pin(crate::restored::repair_times(space, latest))
     }
 }
 

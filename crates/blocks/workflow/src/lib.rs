@@ -58,6 +58,7 @@ mod purge;
 mod read;
 mod refusal;
 mod rerun;
+pub mod restored;
 mod runner;
 mod sagas;
 mod stuck;

@@ -40,6 +40,10 @@ impl Folder {
 }
 
 impl BlobStore for Folder {
+    fn location(&self) -> String {
+        self.0.to_string_lossy().into_owned()
+    }
+
     fn put<'a>(&'a self, name: &'a str, data: Bytes) -> BoxFuture<'a, Result<(), String>> {
         self.run(name, move |folder, path| {
             let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;

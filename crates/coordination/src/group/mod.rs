@@ -36,6 +36,7 @@ mod join;
 mod leave;
 mod ranges;
 mod reconcile;
+mod rewind;
 mod score;
 mod state;
 mod status;
@@ -46,6 +47,7 @@ mod view;
 
 pub use error::GroupError;
 pub use join::Joining;
+pub use rewind::repair_group_times;
 pub use status::{GroupStatus, MemberStatus, SlotStatus};
 
 use crate::{Sessions, capacity::Capacity};

@@ -21,6 +21,7 @@
 //! restored.
 
 mod manifest;
+mod medium;
 mod part;
 mod restore;
 mod take;
@@ -29,6 +30,7 @@ mod verify;
 #[cfg(test)]
 mod tests;
 
+pub use medium::Backup;
 pub use restore::{Goal, Restored, restore};
 pub(crate) use take::{Source, take, take_of_replica};
 pub use verify::{Verified, verify};
@@ -101,7 +103,10 @@ pub enum BackupError {
 
 impl BackupError {
     fn io(file: &str, source: io::Error) -> Self {
-        Self::Io { file: file.to_owned(), source }
+        match source.kind() {
+            io::ErrorKind::InvalidData => Self::damaged(file, source.to_string()),
+            _ => Self::Io { file: file.to_owned(), source },
+        }
     }
 
     fn damaged(file: &str, reason: impl Into<String>) -> Self {

@@ -22,7 +22,7 @@ use outrigger_keyspace::{
     Committed, Value,
     sequencer::{Change, Plan},
 };
-use std::{fs, io, path::Path, sync::Arc};
+use std::{fs, io, path::Path, sync::Arc, time::Duration};
 
 /// The point in time that a store is restored to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,13 +67,32 @@ pub fn restore(
     for part in chain {
         read(&backup, part, &mut |_| Ok(()))?;
     }
+    restore_into(&backup, Selection { chain, goal, rewind: Duration::ZERO }, to, world, options)
+}
+
+/// What is restored.
+#[derive(Clone, Copy)]
+pub(super) struct Selection<'a> {
+    pub(super) chain: &'a [Part],
+    pub(super) goal: Goal,
+    /// By how much the store's time and all expiries are set back.
+    pub(super) rewind: Duration,
+}
+
+pub(super) fn restore_into(
+    backup: &dyn Disk,
+    selection: Selection<'_>,
+    to: &Path,
+    world: &dyn World,
+    options: &Options,
+) -> Result<Restored, BackupError> {
     if fs::read_dir(to).is_ok_and(|mut entries| entries.next().is_some()) {
         let reason = "a store is restored into an empty folder".to_owned();
         return Err(OpenError::Occupied { path: to.to_owned(), reason }.into());
     }
     let (disk, _lock) = folder::open(to)?;
     let disk: Arc<dyn Disk> = Arc::new(disk);
-    let restored = restore_on(&backup, chain, goal, &disk, to, world, options);
+    let restored = restore_on(backup, selection, &disk, to, world, options);
     if restored.is_err() {
         store::remove(&*disk);
     }
@@ -89,8 +108,7 @@ pub(super) fn open(folder: &Path) -> Result<FolderDisk, BackupError> {
 
 pub(super) fn restore_on(
     backup: &dyn Disk,
-    chain: &[Part],
-    goal: Goal,
+    Selection { chain, goal, rewind }: Selection<'_>,
     disk: &Arc<dyn Disk>,
     path: &Path,
     world: &dyn World,
@@ -108,6 +126,7 @@ pub(super) fn restore_on(
             layer: Layer::default(),
             last: nothing,
             now: world.wall(),
+            rewind,
         };
         let filled = builder.fill(backup, chain, goal, &mut restored.commits);
         restored.last = builder.last;
@@ -154,7 +173,13 @@ pub(super) fn choose(parts: &[Part], goal: Goal) -> Result<&[Part], BackupError>
             later.is_empty() || chain.last().is_some_and(|part| time <= part.last.time)
         }
     };
-    if reached { Ok(chain) } else { Err(not_held(parts, goal)) }
+    if !reached {
+        return Err(not_held(parts, goal));
+    }
+    // Later parts are not read, so their damage does not matter.
+    let is_enough =
+        |part: &Part| goal == Goal::Revision(part.last.revision) || !is_within(part.last, goal);
+    Ok(chain.iter().position(is_enough).map_or(chain, |last| &chain[..=last]))
 }
 
 fn not_held(parts: &[Part], goal: Goal) -> BackupError {
@@ -212,6 +237,7 @@ struct StoreBuilder<'a> {
     layer: Layer,
     last: Committed,
     now: Wall,
+    rewind: Duration,
 }
 
 impl StoreBuilder<'_> {
@@ -225,7 +251,7 @@ impl StoreBuilder<'_> {
         for part in chain {
             match part.kind {
                 PartKind::Rows => {
-                    read(backup, part, &mut |row| self.put(&row))?;
+                    read(backup, part, &mut |row| self.put(row))?;
                     self.last = part.last;
                 }
                 PartKind::Plans => {
@@ -235,7 +261,7 @@ impl StoreBuilder<'_> {
                         }
                         self.last = plan.committed;
                         *commits += 1;
-                        self.put(&plan)
+                        self.put(plan)
                     })?;
                 }
             }
@@ -243,14 +269,20 @@ impl StoreBuilder<'_> {
         self.write(self.last.after_loss(self.now))
     }
 
-    fn put(&mut self, plan: &Plan) -> Result<(), BackupError> {
-        self.layer.apply(plan);
+    fn put(&mut self, mut plan: Plan) -> Result<(), BackupError> {
+        for expiry in
+            plan.changes.iter_mut().filter_map(|it| it.value.as_mut()?.expires_at.as_mut())
+        {
+            *expiry = expiry.minus(self.rewind);
+        }
+        self.layer.apply(&plan);
         if self.layer.bytes() >= FLUSH_BYTES { self.write(self.last) } else { Ok(()) }
     }
 
     /// Flushes the buffered layer to the index, with a checkpoint at `committed`.
     fn write(&mut self, committed: Committed) -> Result<(), BackupError> {
         let layer = std::mem::take(&mut self.layer);
+        let committed = Committed { time: committed.time.minus(self.rewind), ..committed };
         let checkpoint = Checkpoint { committed, log: self.log, ids: Vec::new() };
         let applied = self.index.apply(layer.iter(), checkpoint, &mut |_bytes| ());
         applied.map(drop).map_err(|error| from_index(self.path, error).into())

@@ -13,9 +13,9 @@ use crate::{
     record::{encode_plan, encode_value},
     view::View,
 };
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 use outrigger_kernel::disk::Disk;
-use outrigger_keyspace::{Committed, Direction, KeyRange, sequencer::Plan};
+use outrigger_keyspace::{Committed, Direction, KeyRange, ReadError, Value, sequencer::Plan};
 use std::{fs, io, iter, path::Path, sync::Arc};
 
 /// The view and log history that a backup copies.
@@ -33,7 +33,7 @@ pub(crate) fn take(source: &Source, target: &Path) -> Result<Committed, BackupEr
 }
 
 /// Rejects a folder that holds other files: deleting the backup would delete them too.
-fn refuse_other_uses(target: &Path) -> Result<(), BackupError> {
+pub(super) fn refuse_other_uses(target: &Path) -> Result<(), BackupError> {
     let names = match fs::read_dir(target) {
         Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -54,15 +54,14 @@ fn is_backup_file(name: &str) -> bool {
     name == "lock" || name.starts_with(FILE) || parts.iter().any(|word| name.starts_with(word))
 }
 
-pub(super) fn take_on(
+pub(crate) fn take_on(
     source: &Source,
     disk: &dyn Disk,
     target: &Path,
 ) -> Result<Committed, BackupError> {
     let store_id = u128::from_be_bytes(source.history.store_id());
-    extend(&source.view, store_id, disk, target, |last, ordinal| {
-        plans_since(last, source, disk, ordinal)
-    })
+    let full = |ordinal| rows_of(&source.view, disk, ordinal);
+    extend(store_id, disk, target, full, |last, ordinal| plans_since(last, source, disk, ordinal))
 }
 
 /// Like `take`, for a node of a cluster. `since` returns the plans from a revision up to `view`, if they are still
@@ -75,7 +74,8 @@ pub(crate) fn take_of_replica(
 ) -> Result<Committed, BackupError> {
     refuse_other_uses(target)?;
     let (disk, _lock) = folder::open(target)?;
-    extend(view, cluster.into(), &disk, target, |last, ordinal| {
+    let full = |ordinal| rows_of(view, &disk, ordinal);
+    extend(cluster.into(), &disk, target, full, |last, ordinal| {
         // The last part may come from a node that is ahead of this one.
         if last.last.revision >= view.last.revision {
             return Ok(Some(Increment::Nothing(last.last)));
@@ -86,11 +86,11 @@ pub(crate) fn take_of_replica(
 }
 
 /// Adds a part: the increment after the last part if `increment` returns one, otherwise the whole map.
-fn extend(
-    view: &View,
+pub(super) fn extend(
     store_id: u128,
     disk: &dyn Disk,
     target: &Path,
+    full: impl FnOnce(usize) -> Result<Part, BackupError>,
     increment: impl FnOnce(&Part, usize) -> Result<Option<Increment>, BackupError>,
 ) -> Result<Committed, BackupError> {
     let mut manifest =
@@ -107,7 +107,7 @@ fn extend(
         Some(Increment::Nothing(last)) => return Ok(last),
         Some(Increment::Part(part)) => part,
         // The first backup, or the log since the last one is gone.
-        None => rows(view, disk, ordinal)?,
+        None => full(ordinal)?,
     };
     let last = part.last;
     manifest.parts.push(part);
@@ -115,7 +115,7 @@ fn extend(
     Ok(last)
 }
 
-enum Increment {
+pub(super) enum Increment {
     Nothing(Committed),
     Part(Part),
 }
@@ -143,7 +143,7 @@ fn plans_since(
 }
 
 /// Writes the plans that follow `last`.
-fn plans(
+pub(super) fn plans(
     last: &Part,
     plans: impl Iterator<Item = Result<Plan, BackupError>>,
     position: Position,
@@ -167,12 +167,28 @@ fn is_before(a: &Position, b: &Position) -> bool {
     (a.segment, a.offset) < (b.segment, b.offset)
 }
 
-/// Writes the whole map as a `rows` part.
-fn rows(view: &View, disk: &dyn Disk, ordinal: usize) -> Result<Part, BackupError> {
+fn rows_of(view: &View, disk: &dyn Disk, ordinal: usize) -> Result<Part, BackupError> {
+    rows(
+        view.stack.entries(&KeyRange::all(), Direction::Forward),
+        view.last,
+        view.position,
+        disk,
+        ordinal,
+    )
+}
+
+/// Writes the whole map, as of the commit `last`, as a `rows` part.
+pub(super) fn rows(
+    entries: impl Iterator<Item = Result<(Bytes, Value), ReadError>>,
+    last: Committed,
+    position: Position,
+    disk: &dyn Disk,
+    ordinal: usize,
+) -> Result<Part, BackupError> {
     let name = format!("{}-{ordinal:06}", PartKind::Rows.word());
     let failed = |error| BackupError::io(&name, error);
     let mut writer = PartWriter::create(disk, &name).map_err(failed)?;
-    for entry in view.stack.entries(&KeyRange::all(), Direction::Forward) {
+    for entry in entries {
         let (key, value) = entry?;
         let record = |out: &mut Vec<u8>| {
             // Keys are a few kilobytes at most.
@@ -183,6 +199,5 @@ fn rows(view: &View, disk: &dyn Disk, ordinal: usize) -> Result<Part, BackupErro
         writer.push(record).map_err(failed)?;
     }
     let digest = writer.finish().map_err(failed)?;
-    let (last, position) = (view.last, view.position);
     Ok(Part { kind: PartKind::Rows, name, from: 0, last, digest, position })
 }

@@ -37,7 +37,10 @@ pub fn verify(folder: &Path) -> Result<Verified, BackupError> {
     }
 }
 
-fn verify_backup(disk: &dyn Disk, manifest: &BackupManifest) -> Result<Verified, BackupError> {
+pub(super) fn verify_backup(
+    disk: &dyn Disk,
+    manifest: &BackupManifest,
+) -> Result<Verified, BackupError> {
     let mut verified = Verified { is_backup: true, ..Verified::default() };
     for part in &manifest.parts {
         let count = read(disk, part, &mut |_| Ok(()))?;

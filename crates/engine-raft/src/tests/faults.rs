@@ -291,6 +291,7 @@ fn run(seed: u64) -> u64 {
     // Let delayed messages arrive, then let every lease expire.
     run.advance(3_000);
     (0..count).for_each(|at| run.hosts.host(at).machine.jump_wall(3_600_000));
+    run.advance(6_000);
     run.settle();
     run.advance(0);
     run.history.lock().unwrap().verify(&rows(&run.hosts.node(0)));

@@ -11,7 +11,7 @@ use crate::{
     records::{decode, encode},
 };
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{CommitError, KeySpace, StoreFault};
+use outrigger_keyspace::{CommitError, StoreFault};
 use outrigger_sim::disk::Survivors;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use std::time::Duration;
 const NEARLY_FULL: u64 = 10 << 20;
 
 impl Hosts {
-    fn pass(&self, seconds: u64) {
+    pub(super) fn pass(&self, seconds: u64) {
         self.simulation.run_for(Duration::from_secs(seconds));
     }
 
@@ -240,19 +240,6 @@ fn a_follower_that_hears_its_leader_but_lacks_its_data_cannot_serve() {
     assert!(node.node_status().leader.is_some() && !node.can_serve());
     drop(slow_copy);
     hosts.assert_served(&[2]);
-}
-
-#[test]
-fn a_follower_with_a_wrong_clock_goes_by_the_leaders() {
-    let hosts = settled();
-    for step_ms in [3_600_000, -7_200_000, 3_600_000] {
-        hosts.host(1).machine.jump_wall(step_ms);
-        for _ in 0..3 {
-            let (leader, follower) = (hosts.node(0).now(), hosts.node(1).now());
-            assert!(leader.0.abs_diff(follower.0) < 100, "{leader:?} and {follower:?}");
-            hosts.pass(1);
-        }
-    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of the cluster engine, with the durable engine's storage on simulated disks.
 
+mod clocks;
 mod conformance;
 mod faults;
 mod giving_way;

@@ -36,7 +36,7 @@ impl Follower {
             let error = match connection.call(bytes, Some(until), request).await {
                 Ok(frame) => match Response::take(&frame) {
                     Ok(Response::Committed { committed, .. }) => {
-                        self.state.observe_commit(committed, self.world.mono());
+                        self.state.observe_commit(committed, &*self.world);
                         return Ok(committed);
                     }
                     Ok(Response::CommitFailed { error, .. }) => error,

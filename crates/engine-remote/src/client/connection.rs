@@ -10,9 +10,9 @@ use crate::{
     wire::{Request, Response},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, Mono, World};
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -149,9 +149,11 @@ impl Connection {
         let _closing = Closing(self);
         let mut heartbeat = world.sleep(HEARTBEAT_EVERY);
         let mut heartbeats = 0;
+        // When the heartbeats were sent that have no response yet.
+        let mut asked = VecDeque::new();
         loop {
             while let Some(frame) = receiver.take()? {
-                self.receive(frame, state, world)?;
+                self.receive(frame, &mut asked, state, world)?;
             }
             tokio::select! {
                 more = receiver.read() => {
@@ -162,13 +164,20 @@ impl Connection {
                 resumed = self.sender.resume() => resumed?,
                 () = &mut heartbeat => {
                     heartbeats += 1;
+                    asked.push_back(world.uptime());
                     heartbeat = world.sleep(self.heartbeat(heartbeats, state, world));
                 }
             }
         }
     }
 
-    fn receive(&self, frame: Bytes, state: &FollowerState, world: &dyn World) -> io::Result<()> {
+    fn receive(
+        &self,
+        frame: Bytes,
+        asked: &mut VecDeque<Mono>,
+        state: &FollowerState,
+        world: &dyn World,
+    ) -> io::Result<()> {
         if let Some(id) = Response::id_of(&frame).map_err(io::Error::other)? {
             if let Some(caller) = self.callers().as_mut().and_then(|callers| callers.remove(&id)) {
                 let _gone: Result<(), _> = caller.response.send(Ok(frame));
@@ -177,7 +186,9 @@ impl Connection {
         }
         match Response::take(&frame).map_err(io::Error::other)? {
             Response::Changed { watch, revision } => state.observe_change(watch, revision),
-            Response::Heartbeat { heartbeat } => state.observe_heartbeat(heartbeat, world.mono()),
+            Response::Heartbeat { heartbeat } => {
+                state.observe_heartbeat(heartbeat, asked.pop_front(), world)
+            }
             Response::Leaving {} => self.close(NoResponse::Unsent),
             _ => {}
         }

@@ -1,6 +1,6 @@
 //! A follower's cached state: the newest revision and time it has received, the last status, and its registered watches.
 //!
-//! Every number here is a lower bound that only grows, across holders too, since revisions and times do. A store whose files were
+//! A revision here is a lower bound that only grows, across holders too. A store whose files were
 //! replaced with an older copy breaks that rule, and is recognised by it.
 
 use super::Connection;
@@ -8,8 +8,11 @@ use crate::{
     limits::WATCHES_MAX,
     wire::{EngineStatus, Heartbeat, Request},
 };
-use outrigger_kernel::{Mono, Wall};
-use outrigger_keyspace::{Committed, KeyRange, clock::TimeEstimate};
+use outrigger_kernel::{Mono, World};
+use outrigger_keyspace::{
+    Committed, KeyRange,
+    clock::{Reading, TrackedClock},
+};
 use std::{
     collections::HashMap,
     sync::{
@@ -30,7 +33,8 @@ pub(crate) struct FollowerState {
     durable: AtomicU64,
     /// The next such revision, and when it was seen on the current connection.
     maturing: Mutex<Option<(u64, Mono)>>,
-    time: Mutex<TimeEstimate>,
+    /// The store's time.
+    pub(crate) clock: TrackedClock,
     status: Mutex<EngineStatus>,
     watches: Mutex<Watches>,
 }
@@ -63,11 +67,6 @@ impl FollowerState {
         self.durable.load(Ordering::Acquire)
     }
 
-    /// A lower bound of the holder's time at `now`.
-    pub(crate) fn time(&self, now: Mono) -> Wall {
-        lock(&self.time).now(now)
-    }
-
     pub(crate) fn status(&self) -> EngineStatus {
         lock(&self.status).clone()
     }
@@ -76,17 +75,29 @@ impl FollowerState {
         self.revision.fetch_max(revision, Ordering::AcqRel);
     }
 
-    pub(crate) fn observe_commit(&self, committed: Committed, now: Mono) {
+    pub(crate) fn observe_commit(&self, committed: Committed, world: &dyn World) {
         self.observe_revision(committed.revision);
-        let mut time = lock(&self.time);
-        if committed.time > time.now(now) {
-            *time = TimeEstimate::new(committed.time, now);
+        // A duplicate has the time of the first commit, which may be too old to start from.
+        if self.clock.is_known() {
+            self.clock.follow(Reading::at_least(committed.time, world.uptime()));
         }
     }
 
-    pub(crate) fn observe_heartbeat(&self, heartbeat: Heartbeat, at: Mono) {
+    /// `asked` is the uptime at which the heartbeat was requested, if it was.
+    pub(crate) fn observe_heartbeat(
+        &self,
+        heartbeat: Heartbeat,
+        asked: Option<Mono>,
+        world: &dyn World,
+    ) {
         let Heartbeat { now: time, revision, status } = heartbeat;
-        self.observe_commit(Committed { revision, time }, at);
+        self.observe_revision(revision);
+        match asked {
+            _ if time == Heartbeat::TIME_UNKNOWN => {}
+            Some(asked) => self.clock.follow(Reading::between(asked, time, world.uptime())),
+            None => self.clock.follow(Reading::at_least(time, world.uptime())),
+        }
+        let at = world.mono();
         let mut maturing = lock(&self.maturing);
         let mature = maturing.take_if(|(_, since)| at.since(*since) >= DURABLE_AFTER);
         self.durable.fetch_max(mature.map_or(0, |(revision, _)| revision), Ordering::AcqRel);

@@ -180,7 +180,9 @@ impl ServedConnection {
         });
         // Engines return their latest local snapshot without waiting.
         let revision = revision_of(&*self.engine).now_or_never().and_then(Result::ok).unwrap_or(0);
-        let heartbeat = Heartbeat { now: self.engine.now(), revision, status };
+        let now =
+            if self.engine.knows_time() { self.engine.now() } else { Heartbeat::TIME_UNKNOWN };
+        let heartbeat = Heartbeat { now, revision, status };
         self.queue_response(&Response::Heartbeat { heartbeat });
     }
 }

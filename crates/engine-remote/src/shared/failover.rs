@@ -146,7 +146,7 @@ impl Task {
     fn assume_role(&self, found: Found) -> Role {
         match found {
             Found::Holder((connection, receiver, heartbeat)) => {
-                self.follower.state.observe_heartbeat(heartbeat, self.world.mono());
+                self.follower.state.observe_heartbeat(heartbeat, None, &*self.world);
                 self.follower.follow(connection.clone());
                 Role::Follows(connection, receiver)
             }

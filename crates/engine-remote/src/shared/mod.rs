@@ -13,8 +13,8 @@ use crate::client::{Engine, Follower, RemoteSnapshot};
 use failover::Failover;
 use outrigger_kernel::{BoxFuture, Wall, World};
 use outrigger_keyspace::{
-    CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status, Transaction,
-    Watch,
+    CommitError, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status,
+    Transaction, Watch, clock::TOLERANCE,
 };
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ type Opener = dyn Fn() -> Result<Opened, Refused> + Send + Sync;
 pub struct Shared {
     follower: Arc<Follower>,
     failover: Failover,
-    /// Whether the folder is on another host, whose clock is then authoritative.
+    /// Whether the folder is on another host.
     is_elsewhere: bool,
 }
 
@@ -157,17 +157,29 @@ impl KeySpace for Shared {
         }
     }
 
-    /// All processes of a machine share its clock; if the engine is ahead of it, its responses and heartbeats carry its
-    /// time. For another host, only that time is used, once it is known.
     fn now(&self) -> Wall {
-        let world = &self.follower.world;
-        match self.follower.own() {
-            Some(engine) => engine.now(),
-            None if self.is_elsewhere && self.follower.state.revision() > 0 => {
-                self.follower.state.time(world.mono())
-            }
-            None => world.wall().max(self.follower.state.time(world.mono())),
+        if let Some(engine) = self.follower.own() {
+            return engine.now();
         }
+        let world = &self.follower.world;
+        let own = world.wall();
+        match self.follower.state.clock.now(world.uptime()) {
+            // A reported time is a little late, and a holder on this machine usually goes by the same clock.
+            Some(reported) if !self.is_elsewhere && own.distance(reported) <= TOLERANCE => {
+                own.max(reported)
+            }
+            reported => reported.unwrap_or(own),
+        }
+    }
+
+    fn knows_time(&self) -> bool {
+        self.follower
+            .own()
+            .map_or_else(|| self.follower.state.clock.is_known(), |engine| engine.knows_time())
+    }
+
+    fn commits_after(&self, revision: u64) -> Option<Commits> {
+        self.follower.own()?.commits_after(revision)
     }
 
     fn status(&self) -> Status {

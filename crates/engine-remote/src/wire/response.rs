@@ -74,3 +74,8 @@ impl Response {
         }
     }
 }
+
+impl Heartbeat {
+    /// The time from a holder that does not know the store's yet.
+    pub(crate) const TIME_UNKNOWN: Wall = Wall(0);
+}

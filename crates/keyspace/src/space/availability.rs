@@ -33,6 +33,7 @@ pub(super) struct Availability {
     unanswered_since: AtomicU64,
     /// The reason of the last commit that was refused for lack of room.
     refusals: watch::Sender<String>,
+    pub(super) hold: watch::Sender<super::Hold>,
 }
 
 impl Availability {

@@ -28,6 +28,7 @@ pub static BLOCKS: LazyLock<Blocks> = LazyLock::new(|| {
         &outrigger_insight::InsightBlock,
         &outrigger_rollouts::RolloutsBlock,
         &outrigger_gateway::GatewayBlock,
+        &outrigger_backups::BackupsBlock,
         &outrigger_console::ConsoleBlock,
     ])
 });

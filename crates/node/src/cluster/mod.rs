@@ -14,13 +14,13 @@ pub use file::{ClusterFile, resolve};
 pub use finding::is_listed_at;
 
 use super::peers::{Served, StoreHosts, StoreServer};
-use crate::settings::cluster::ClusterSettings;
+use crate::{engines::Held, settings::cluster::ClusterSettings};
 use finding::{Search, wait_for_data};
 use outrigger_engine_raft::{self as raft, Blocking, Cluster, NodeStatus, Options, tls};
 use outrigger_engine_remote::Opened;
 use outrigger_identity::Revocations;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_keyspace::{Direction, KeyRange, Space, replica::Replica};
+use outrigger_keyspace::{Direction, KeyRange, replica::Replica};
 use port::ClusterPort;
 use std::{
     io,
@@ -54,7 +54,7 @@ pub(super) async fn open(
     mut replica: Replica,
     settings: &ClusterSettings,
     world: &Arc<dyn World>,
-) -> Result<(Arc<Cluster>, Opened), NotStarted> {
+) -> Result<(Held, Opened), NotStarted> {
     let mut file = ClusterFile::with(folder, settings)?;
     let rows = replica.map.view().scan(&KeyRange::all(), 1, Direction::Forward).await;
     let has_data = !rows.map_err(io::Error::other)?.entries.is_empty();
@@ -85,7 +85,7 @@ pub(super) async fn open(
     )
     .await?;
     drop(port.node.set(Arc::clone(&node)));
-    let revocations = Revocations::new(Space::new(Arc::clone(&node) as _, Arc::clone(world)));
+    let revocations = Revocations::new(crate::space_of(Arc::clone(&node) as _, Arc::clone(world)));
     let prepared = async {
         file.cluster = Some(node.node_status().cluster);
         let saved = file.write_settings(folder)?;
@@ -106,6 +106,8 @@ pub(super) async fn open(
         port.stop.clone(),
     );
     port.spawn("revoked hosts", Arc::clone(&revocations).follow());
+    let held =
+        Held { cluster: Arc::downgrade(&node), server: Arc::downgrade(&store), ..Held::default() };
     drop(port.store.set((store, revocations)));
     port.spawn(
         "cluster file",
@@ -117,7 +119,7 @@ pub(super) async fn open(
         drop(closes_port);
     };
     let failure = Box::pin(async move { failing.failure().await });
-    Ok((Arc::clone(&node), Opened { engine: node, failure, close: Box::new(|| Box::pin(close)) }))
+    Ok((held, Opened { engine: node, failure, close: Box::new(|| Box::pin(close)) }))
 }
 
 /// Binds a new node to the cluster of the node with `status`, or without one founds a cluster.

@@ -8,7 +8,7 @@ use http::{Request, Response};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use outrigger_calls::Body;
-use outrigger_engine_raft::{Cluster, answer_without_cluster, tls};
+use outrigger_engine_raft::{Cluster, answer_with_clock, answer_without_cluster, tls};
 use outrigger_identity::Revocations;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_server::{HOST_PING, REFUSAL_CONNECTION_MAX, refuse_host};
@@ -137,7 +137,8 @@ impl ClusterPort {
     async fn handle_raft(&self, request: Vec<u8>) -> Vec<u8> {
         match self.node.get() {
             Some(node) => node.answer(request).await,
-            None => answer_without_cluster(&request, self.has_data),
+            None => answer_with_clock(&request, self.world.wall())
+                .unwrap_or_else(|| answer_without_cluster(&request, self.has_data)),
         }
     }
 }

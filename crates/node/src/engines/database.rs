@@ -41,7 +41,7 @@ impl Engines {
     ) -> Result<Arc<Shared>, ShareError> {
         let failed = |error: String| ShareError::Failed(error.into());
         let server = postgres::Server::read(url).map_err(failed)?;
-        let (world, has_started) = (Arc::clone(&self.world), Arc::new(AtomicBool::new(false)));
+        let (world, has_started) = (Arc::clone(&self.host), Arc::new(AtomicBool::new(false)));
         let started = Arc::clone(&has_started);
         let (needs_seal, own, wrong_seal) = (self.needs_seal, folder.to_owned(), Mutex::new(None));
         let open = move || {
@@ -73,10 +73,19 @@ impl Engines {
                 .into(),
             ))
         };
-        let shared = Shared::open_or_stand_by(folder, Arc::clone(&self.world), open).await;
+        let shared = Shared::open_or_stand_by(folder, Arc::clone(&self.host), open).await;
         started.store(true, Ordering::Relaxed);
         shared
     }
+}
+
+pub(super) fn connector(
+    server: &postgres::Server,
+    world: &Arc<dyn World>,
+) -> postgres_engine::Connect {
+    let server = server.clone();
+    let world = Arc::clone(world);
+    Arc::new(move || server.connect(&world))
 }
 
 /// Claims the database for this process. Once the runtime `has_started`, it outlasts a server that is away.
@@ -87,9 +96,8 @@ async fn open_postgres(
 ) -> Result<Engine, Refused> {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let name = format!("process {} of the host {}", std::process::id(), host.display());
-    let connects = (server.clone(), Arc::clone(world));
-    let connect = Arc::new(move || connects.0.connect(&connects.1));
-    let opened = Postgres::open(connect, &name, Arc::clone(world)).await;
+    let connect = connector(server, world);
+    let opened = Postgres::open_with_server_time(connect, &name, Arc::clone(world)).await;
     let engine = match opened {
         Ok(engine) => engine,
         Err(error) => {

@@ -8,12 +8,15 @@
 mod database;
 #[cfg(feature = "postgres")]
 mod database_seal;
+#[cfg(feature = "postgres")]
+mod giving_way;
+mod reports;
 
 use super::{
     cluster::{self, ClusterFile, NotStarted},
     components::{backend::Backend, served_externally::ServedExternally},
     deleted_folder::failing_if_deleted,
-    peers::PeerProcesses,
+    peers::{PeerProcesses, StoreServer},
 };
 use crate::{
     settings::{
@@ -26,16 +29,17 @@ use futures_util::future::join_all;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::SharedLimits;
 use outrigger_engine_local::{Local, OpenError, Options, replica};
-use outrigger_engine_raft::{Cluster, Member, NodeStatus};
+use outrigger_engine_raft::Cluster;
 use outrigger_engine_remote::{Changes, Opened as Engine, Refused, ShareError, Shared};
 use outrigger_events::{Broker, BrokerSettings};
-use outrigger_kernel::World;
-use outrigger_keyspace::{KeySpace, Space, memory::Memory};
-use outrigger_platform as platform;
-use outrigger_server::{
-    health::store::ClusterNode,
-    metrics::{ClusterReport, EngineReport, FolderReport},
+use outrigger_kernel::{Retimed, World};
+use outrigger_keyspace::{
+    KeySpace, Space,
+    clock::{StepFilter, StoreTime},
+    memory::Memory,
 };
+use outrigger_platform as platform;
+use outrigger_server::metrics::FolderReport;
 use std::{
     collections::BTreeMap,
     fs,
@@ -54,7 +58,11 @@ pub(crate) struct Engines {
     needs_seal: bool,
     /// The folder with the sockets of the processes that share the data; `None` if the data is in memory.
     folder: Option<PathBuf>,
-    world: Arc<dyn World>,
+    /// The world of the engines, with the host's clock.
+    host: Arc<dyn World>,
+    /// The world of everything else, with the store's time.
+    world: Arc<Retimed<StoreTime>>,
+    options: Options,
     opened: Mutex<Opened>,
     /// The result of opening the folder.
     durable: OnceLock<Result<Durable, ShareError>>,
@@ -72,10 +80,22 @@ struct Durable {
     local: EngineSlot,
 }
 
-type EngineSlot = Arc<Mutex<(Weak<Local>, Weak<Cluster>)>>;
+/// What runs in the process that holds the folder.
+#[derive(Clone, Default)]
+pub(crate) struct Held {
+    pub(crate) local: Weak<Local>,
+    pub(crate) cluster: Weak<Cluster>,
+    /// Serves the runtimes that use this node.
+    pub(crate) server: Weak<StoreServer>,
+}
+
+type EngineSlot = Arc<Mutex<Held>>;
 
 /// Total size limit of all in-memory components; beyond it, writes fail as on a full disk.
 const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
+
+/// The most log that is kept for scheduled backups. A backup is full if more has been written since the last one.
+const LOG_BYTES_FOR_BACKUPS: u64 = 1 << 30;
 
 /// How long the tasks of a closed node get to release its folder and its port.
 const RELEASE_PAUSE: Duration = Duration::from_secs(1);
@@ -100,7 +120,12 @@ struct Opened {
 }
 
 impl Engines {
-    pub(crate) fn new(settings: &NodeSettings, world: Arc<dyn World>) -> Self {
+    pub(crate) fn new(settings: &NodeSettings, host: Arc<dyn World>) -> Self {
+        let world = Retimed::new(Arc::clone(&host), StoreTime::default());
+        let mut options = Options::default();
+        if settings.backups.is_some() {
+            options.log_bytes_kept = LOG_BYTES_FOR_BACKUPS;
+        }
         let (location, cluster) = (settings.data.clone(), settings.cluster.clone());
         let served_externally = ServedExternally::of(&location);
         let folder = match &location {
@@ -111,9 +136,8 @@ impl Engines {
             DataLocation::Memory => None,
         };
         let peers = folder.as_deref();
-        let peers = peers.map(|folder| {
-            PeerProcesses::new(folder, settings.heartbeat_settings, Arc::clone(&world))
-        });
+        let peers = peers
+            .map(|folder| PeerProcesses::new(folder, settings.heartbeat_settings, world.clone()));
         let (durable, limits) = (OnceLock::new(), OnceLock::new());
         Self {
             location,
@@ -121,13 +145,35 @@ impl Engines {
             #[cfg(feature = "postgres")]
             needs_seal: database::needs_seal(settings),
             folder,
+            host,
             world,
+            options,
             opened: Mutex::default(),
             durable,
             peers,
             limits,
             served_externally,
         }
+    }
+
+    pub(crate) fn world(&self) -> Arc<dyn World> {
+        self.world.clone()
+    }
+
+    pub(crate) fn held(&self) -> Held {
+        let Some(Ok(durable)) = self.durable.get() else { return Held::default() };
+        durable.local.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// What serves the store to other hosts, if this process does.
+    pub(crate) fn store_server(&self) -> Option<Arc<StoreServer>> {
+        self.held().server.upgrade().or_else(|| self.peers()?.store_server())
+    }
+
+    /// Returns when this process should leave its database to a standby.
+    #[cfg(not(feature = "postgres"))]
+    pub(super) async fn until_cut_off(&self) {
+        std::future::pending().await
     }
 
     /// The record of components that external systems serve.
@@ -147,7 +193,7 @@ impl Engines {
         peers.open_sockets();
         let local = EngineSlot::default();
         let shared = match &self.location {
-            DataLocation::Host(host) => join_host(host, peers).await,
+            DataLocation::Host(host) => join_host(host, peers, &self.host).await,
             #[cfg(feature = "postgres")]
             DataLocation::Database(database) => self.open_database(&database.url, folder).await,
             #[cfg(not(feature = "postgres"))]
@@ -155,10 +201,13 @@ impl Engines {
                 super::settings::node::without_postgres().to_string().into(),
             )),
             DataLocation::Folder(_) | DataLocation::Memory => {
-                let (path, world) = (folder.clone(), Arc::clone(&self.world));
-                let (cluster, slot) = (self.cluster.clone(), Arc::clone(&local));
-                let open = move || open_folder(&path, &cluster, &world, &slot);
-                Shared::open(folder, Arc::clone(&self.world), open).await
+                let path = folder.clone();
+                let host = Arc::clone(&self.host);
+                let cluster = self.cluster.clone();
+                let options = self.options.clone();
+                let slot = Arc::clone(&local);
+                let open = move || open_folder(&path, &cluster, &options, &host, &slot);
+                Shared::open(folder, Arc::clone(&self.host), open).await
             }
         };
         peers.reach_cluster(&self.cluster);
@@ -168,8 +217,7 @@ impl Engines {
             );
         }
         let durable = shared.map(|shared| {
-            let space =
-                Space::new(Arc::clone(&shared) as Arc<dyn KeySpace>, Arc::clone(&self.world));
+            let space = StoreTime::attach(&self.world, shared.clone());
             Durable { shared, space, local }
         });
         // A node is opened once; a second attempt would keep the first result.
@@ -188,9 +236,15 @@ impl Engines {
         tracing::warn!(
             "another runtime holds the database; this one waits as a standby, and starts its apps when it takes over"
         );
-        while shared.missing().is_some() {
-            changes.next().await;
-        }
+        let waiting = async {
+            while shared.missing().is_some() {
+                changes.next().await;
+            }
+        };
+        #[cfg(feature = "postgres")]
+        let waiting =
+            futures_util::future::select(Box::pin(waiting), Box::pin(self.announce_standby()));
+        waiting.await;
         tracing::info!("the wait as a standby is over");
     }
 
@@ -218,7 +272,7 @@ impl Engines {
         let limits = self.limits.get_or_init(|| match self.durable() {
             Ok(Some(space)) => SharedLimits::over(space),
             // Calls must keep working when the folder is unavailable.
-            Ok(None) | Err(_) => SharedLimits::alone(Arc::clone(&self.world)),
+            Ok(None) | Err(_) => SharedLimits::alone(self.world()),
         });
         Arc::clone(limits)
     }
@@ -228,9 +282,9 @@ impl Engines {
         let Some(Ok(durable)) = self.durable.get() else { return None };
         let shared = &durable.shared;
         let status = shared.status();
-        let (local, cluster) = durable.local.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Held { local, cluster, .. } = self.held();
         Some(FolderReport {
-            cluster: cluster.upgrade().as_deref().map(cluster_report),
+            cluster: cluster.upgrade().as_deref().map(reports::of_cluster),
             holds: shared.holds(),
             failed: status.failed.is_some(),
             disk_bytes: status.disk_bytes,
@@ -238,22 +292,11 @@ impl Engines {
                 DataLocation::Folder(folder) => free_bytes(folder),
                 _ => None,
             },
-            engine: local.upgrade().map(|local| {
-                let stats = local.stats();
-                EngineReport {
-                    commits: stats.commits,
-                    flushes: stats.flushes,
-                    log_bytes_written: stats.log_bytes_written,
-                    log_bytes_prepared: stats.log_bytes_prepared,
-                    index_bytes_written: stats.index_bytes_written,
-                    checkpoints: stats.checkpoints,
-                    log_bytes: stats.log_bytes,
-                    index_bytes: stats.index_bytes,
-                    recent_bytes: stats.layer_bytes + stats.sealed_bytes,
-                    queued_bytes: stats.queued_bytes,
-                    checkpoint_age: stats.checkpoint_age,
-                }
-            }),
+            engine: local
+                .upgrade()
+                .as_deref()
+                .map(reports::of_local)
+                .or_else(|| cluster.upgrade().as_deref().map(reports::of_replica)),
         })
     }
 
@@ -353,8 +396,8 @@ impl Engines {
             return Ok(durable);
         }
         let memory = || {
-            let engine = Memory::bounded(Arc::clone(&self.world), MEMORY_BYTES_MAX);
-            Space::new(engine, Arc::clone(&self.world))
+            let engine = Memory::bounded(self.world(), MEMORY_BYTES_MAX);
+            Space::new(engine, self.world())
         };
         Ok(opened.memory.get_or_insert_with(memory).clone())
     }
@@ -367,9 +410,13 @@ impl std::fmt::Debug for Engines {
 }
 
 /// Joins the data folder of another host.
-async fn join_host(host: &StoreHost, peers: &PeerProcesses) -> Result<Arc<Shared>, ShareError> {
+async fn join_host(
+    host: &StoreHost,
+    peers: &PeerProcesses,
+    world: &Arc<dyn World>,
+) -> Result<Arc<Shared>, ShareError> {
     remove_stale_folders(&host.folder);
-    let shared = peers.join_host(host).await?;
+    let shared = peers.join_host(host, world).await?;
     tracing::info!("using the store at {host}");
     Ok(shared)
 }
@@ -388,38 +435,11 @@ fn free_bytes(folder: &Path) -> Option<u64> {
     Some(platform::DiskRoom::from(system).free_bytes)
 }
 
-fn cluster_report(node: &Cluster) -> ClusterReport {
-    let status = node.node_status();
-    let shown = |(member, own): (Member, Option<NodeStatus>)| {
-        let problem = match &own {
-            None => status.health.cannot_reach(member.node).then_some("it does not answer"),
-            Some(own) if own.health.stall_ms.is_some() => Some("its disk stalls"),
-            Some(own) => own.is_full.then_some("its disk is full"),
-        };
-        let role = if member.is_voter { "voter" } else { "learner" };
-        ClusterNode {
-            role: if status.leader == Some(member.node) { "leader" } else { role }.to_owned(),
-            address: member.address,
-            revision: own.as_ref().map(|own| own.revision),
-            free_bytes: own.map(|own| own.free_bytes),
-            problem: problem.map(str::to_owned),
-        }
-    };
-    ClusterReport {
-        nodes: node.member_statuses().into_iter().map(shown).collect(),
-        is_leader: status.leader == Some(status.node),
-        has_leader: status.leader.is_some(),
-        term: status.term,
-        revision: status.revision,
-        voters: status.members.iter().filter(|member| member.is_voter).count() as u64,
-        sync_time: Duration::from_micros(status.sync_us),
-    }
-}
-
 /// Opens the engine of `folder` in this process: on its own, or as a node of a cluster.
 fn open_folder(
     folder: &Path,
     settings: &ClusterSettings,
+    options: &Options,
     world: &Arc<dyn World>,
     slot: &EngineSlot,
 ) -> Result<Engine, Refused> {
@@ -430,7 +450,7 @@ fn open_folder(
     let slot = || slot.lock().unwrap_or_else(PoisonError::into_inner);
     if settings.asks_for_node() || ClusterFile::exists(folder) {
         let opened = loop {
-            let replica = replica::open(folder, &**world, &Options::default()).map_err(refused)?;
+            let replica = replica::open(folder, &**world, options).map_err(refused)?;
             let (folder, settings, own) = (folder.to_owned(), settings.clone(), Arc::clone(world));
             match block_on(async move { cluster::open(&folder, replica, &settings, &own).await })? {
                 Err(error) if error.is_replaced() => tracing::warn!("{error}; joining that one"),
@@ -439,12 +459,13 @@ fn open_folder(
             let world = Arc::clone(world);
             block_on(async move { world.sleep(RELEASE_PAUSE).await })?;
         };
-        let (node, engine) = opened.map_err(|error| Refused::Failed(Box::new(error)))?;
-        slot().1 = Arc::downgrade(&node);
+        let (held, engine) = opened.map_err(|error| Refused::Failed(Box::new(error)))?;
+        *slot() = held;
         return Ok(failing_if_deleted(engine, folder, world));
     }
-    let local = Local::open(folder, Arc::clone(world), Options::default()).map_err(refused)?;
-    slot().0 = Arc::downgrade(&local);
+    let filtered = Retimed::new(Arc::clone(world), StepFilter::default());
+    let local = Local::open(folder, filtered, options.clone()).map_err(refused)?;
+    slot().local = Arc::downgrade(&local);
     let (failing, closed) = (Arc::clone(&local), Arc::clone(&local));
     let engine = Engine {
         engine: local,
@@ -457,9 +478,21 @@ fn open_folder(
 /// Opens the data folder, or joins the process that holds it, for commands that need no full node.
 pub async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
     let (path, given) = (folder.to_owned(), Arc::clone(&world));
-    let open =
-        move || open_folder(&path, &ClusterSettings::default(), &given, &EngineSlot::default());
+    let open = move || {
+        open_folder(
+            &path,
+            &ClusterSettings::default(),
+            &Options::default(),
+            &given,
+            &EngineSlot::default(),
+        )
+    };
     Shared::open(folder, world, open).await.map_err(|error| not_shared(folder, &error))
+}
+
+/// The space of `engine` outside a node, with the store's time.
+pub fn space_of(engine: Arc<dyn KeySpace>, host: Arc<dyn World>) -> Space {
+    StoreTime::attach(&Retimed::new(host, StoreTime::default()), engine)
 }
 
 /// Removes the socket folders that killed processes have left behind.

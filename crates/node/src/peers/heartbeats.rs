@@ -196,13 +196,14 @@ impl Heartbeats {
 
     fn receive(&self, bytes: &[u8]) {
         let Some(heartbeat) = Heartbeat::read(bytes) else { return };
-        let change = self.membership().receive(&heartbeat, self.world.wall(), self.world.mono());
+        let change =
+            self.membership().receive(&heartbeat, self.world.host_wall(), self.world.mono());
         change.iter().for_each(|change| self.log_change(change));
     }
 
     /// Runs failure detection on the other processes, and sends them heartbeats.
     fn tick(&self, sender: &Sender) {
-        let (wall, now) = (self.world.wall(), self.world.mono());
+        let (wall, now) = (self.world.host_wall(), self.world.mono());
         let mut membership = self.membership();
         let before = membership.faults();
         let changes = membership.check(wall, now);

@@ -16,6 +16,7 @@ mod direct;
 mod forwarding;
 mod heartbeats;
 mod members;
+mod relay_drain;
 mod remote;
 mod resumable;
 mod sockets;
@@ -47,7 +48,7 @@ use remote::RemoteStore;
 use sockets::{Open, PeerSockets};
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 use subscriptions::{EVENTS, RESUMABLE_EVENTS, Subscriptions};
@@ -76,6 +77,9 @@ pub(crate) struct PeerProcesses {
     changed: Arc<Notify>,
     heartbeats: Arc<Heartbeats>,
     subscriptions: Subscriptions,
+    drains: Arc<relay_drain::Requests>,
+    /// Serves other hosts, outside a cluster.
+    store_server: OnceLock<Weak<StoreServer>>,
     stop: CancellationToken,
     serving: TaskTracker,
     registry: Mutex<Option<Registry>>,
@@ -101,6 +105,8 @@ impl PeerProcesses {
             sockets,
             open: Mutex::default(),
             changed: Arc::default(),
+            drains: Arc::default(),
+            store_server: OnceLock::new(),
             stop: CancellationToken::new(),
             serving: TaskTracker::new(),
             registry: Mutex::default(),
@@ -121,7 +127,11 @@ impl PeerProcesses {
     }
 
     /// Joins the data folder of another host. The sockets must be open.
-    pub(super) async fn join_host(&self, host: &StoreHost) -> Result<Arc<Shared>, ShareError> {
+    pub(super) async fn join_host(
+        &self,
+        host: &StoreHost,
+        engine_world: &Arc<dyn World>,
+    ) -> Result<Arc<Shared>, ShareError> {
         let (refused_sockets, world) =
             (Arc::clone(self.heartbeats.refused_sockets()), Arc::clone(&self.world));
         let store =
@@ -129,7 +139,7 @@ impl PeerProcesses {
                 .await;
         let store = store.map_err(|error| ShareError::Failed(error.into()))?;
         self.sockets.route_through(Arc::clone(&store));
-        Shared::elsewhere(&self.data, Arc::clone(&self.world), move || store.why_absent()).await
+        Shared::elsewhere(&self.data, Arc::clone(engine_world), move || store.why_absent()).await
     }
 
     /// Starts routing to the processes of the other nodes, if the data folder is a cluster node or has become one.
@@ -168,7 +178,12 @@ impl PeerProcesses {
     ) -> StoreRequests {
         self.expect_hosts();
         let server = StoreServer::new(folder, Served::Single(space), Arc::clone(&self.world), stop);
+        self.store_server.get_or_init(|| Arc::downgrade(&server));
         StoreRequests::new(move |request| Box::pin(Arc::clone(&server).handle(request)))
+    }
+
+    pub(super) fn store_server(&self) -> Option<Arc<StoreServer>> {
+        self.store_server.get()?.upgrade()
     }
 
     /// Says that a process without a socket here may be one of another host that is about to attach.
@@ -244,7 +259,16 @@ impl PeerProcesses {
     fn serve(&self, node: &Arc<Node>, Open { http, heartbeats }: Open) -> CancellationToken {
         let stop = self.stop.child_token();
         self.spawn("heartbeats", Arc::clone(&self.heartbeats).listen(heartbeats, stop.clone()));
-        self.spawn("peer server", serve_http(node, http, stop.clone(), self.stop.clone()));
+        self.spawn(
+            "peer server",
+            relay_drain::serve_in_turns(
+                Arc::downgrade(node),
+                http,
+                Arc::clone(&self.drains),
+                stop.clone(),
+                self.stop.clone(),
+            ),
+        );
         stop
     }
 
@@ -345,6 +369,7 @@ pub(crate) fn serve_http(
             RESUMABLE_EVENTS => serve_member_of_host,
             topic_tail::PROTOCOL => topic_tail::serve,
             forwarding::PROTOCOL => forwarding::serve,
+            relay_drain::PROTOCOL => relay_drain::serve,
             stop_request::PROTOCOL => stop_request::serve,
             _ => return Err(StatusCode::NOT_FOUND),
         };

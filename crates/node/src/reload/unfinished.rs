@@ -152,7 +152,7 @@ fn restrictions(of: &Configuration) -> impl PartialEq {
 pub(super) fn has_emptied_file(known: &[Applied], world: &dyn World) -> bool {
     let resources = known.iter().flat_map(|it| &it.loaded.resources);
     let files: BTreeSet<_> = resources.map(|it| &it.origin.file).collect();
-    let now = UNIX_EPOCH + Duration::from_millis(world.wall().0);
+    let now = UNIX_EPOCH + Duration::from_millis(world.host_wall().0);
     let is_recent = |modified| now.duration_since(modified).unwrap_or_default() < EMPTIED_FOR;
     files.into_iter().any(|file| {
         file.metadata().is_ok_and(|it| it.len() == 0 && it.modified().is_ok_and(is_recent))

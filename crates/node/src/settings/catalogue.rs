@@ -382,6 +382,12 @@ pub static CATALOGUE: &[Setting] = &[
     switch("data.ephemeral", "ephemeral")
         .default("false")
         .help("Keep all data in memory; it is lost at exit."),
+    // Backups.
+    text("backup.to", "backup-to").help("Back up the store on a schedule: to s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or a folder."),
+    seconds("backup.every", "backup-every").default("1m").between("1s", "30d").help("Time between two incremental backups."),
+    seconds("backup.full-every", "backup-full-every").default("1d").between("1s", "365d").help("Time between two full backups."),
+    seconds("backup.keep", "backup-keep").default("7d").between("1s", "3650d").help("How far back a restore can go."),
+    list("backup.recipients", "backup-recipient").secret().help("Public age key to which backups are encrypted; unencrypted when unset."),
     // A node of a cluster. Its data folder remembers these.
     text("cluster.address", "cluster").env(&["OUTRIGGER_CLUSTER"]).help(
         "Make the data folder a node of a cluster, which the others reach at this HOST:PORT; without --join, the first one.",

@@ -7,6 +7,7 @@
 //! The invariant: no socket, clock or client lives in here; two equal settings make two equal runtimes.
 
 pub mod app;
+pub(crate) mod backups;
 pub mod catalogue;
 pub mod cluster;
 pub(crate) mod console;

@@ -3,6 +3,7 @@
 use super::{
     Environment, Layers,
     app::Port,
+    backups::BackupSettings,
     cluster::{self, ClusterSettings},
     console::ConsoleSettings,
     data_dir,
@@ -32,6 +33,8 @@ pub struct NodeSettings {
     pub(crate) strictness: Strictness,
     /// Whether to start although work waits for a component that is gone.
     pub(crate) allows_leftovers: bool,
+    /// The schedule of backups.
+    pub(crate) backups: Option<BackupSettings>,
     /// Whether to follow changes of resource files.
     pub reload: bool,
     /// Time between full comparisons of resources.
@@ -350,6 +353,7 @@ impl NodeSettings {
         };
         let second = Duration::from_secs(1);
         Ok(Self {
+            backups: BackupSettings::read(layers, &data)?,
             data,
             cluster,
             components: mode,

@@ -3,8 +3,8 @@
 //! Works whether or not runtimes use the folder. Read access to the folder is the only permission needed.
 
 use super::{
-    backup::DataArgs,
     host::{self, NamedHostArgs},
+    store::DataArgs,
 };
 use clap::Subcommand;
 use outrigger_command::{

@@ -5,8 +5,8 @@ mod survey;
 pub(super) use survey::Survey;
 
 use super::{
-    backup::CommonArgs,
     host::{self, NamedHostArgs},
+    store::CommonArgs,
 };
 use outrigger_command::{
     Context, Outcome,

@@ -1,6 +1,6 @@
 //! `outrigger host`: the tokens of named hosts, of a cluster or of one host's store.
 
-use super::backup::{CommonArgs, DataArgs, GRACE};
+use super::store::{CommonArgs, DataArgs};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
@@ -8,11 +8,10 @@ use outrigger_command::{
 };
 use outrigger_identity::{AuthorityError, HOST_TTL, HostCredential, HostEntry, HostList};
 use outrigger_kernel::{Wall, World};
-use outrigger_keyspace::Space;
 use outrigger_node::identity::source_failed;
 use outrigger_resources::spellings;
 use serde_json::{Value, json};
-use std::{process::ExitCode, sync::Arc, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
 /// List and revoke the tokens with which named hosts use this store.
 #[derive(Clone, Debug, clap::Args)]
@@ -85,21 +84,8 @@ pub(super) async fn with_list<T>(
     context: &Context,
     work: impl AsyncFnOnce(HostList) -> Result<T, AuthorityError>,
 ) -> Result<T, Failure> {
-    let world: Arc<dyn World> = context.world.clone();
-    let shared = match data.held_database(context)? {
-        Some(database) => outrigger_node::follow(&database.folder, Arc::clone(&world)).await?,
-        None => {
-            let folder = data.folder(context)?;
-            if !folder.join("FORMAT").exists() {
-                let what = format!("there is no data in {}", folder.display());
-                return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
-                    .help("run this where the store is, and name its folder with --data-dir"));
-            }
-            outrigger_node::share(&folder, Arc::clone(&world)).await?
-        }
-    };
-    let done = work(HostList::new(Space::new(Arc::clone(&shared) as _, world))).await;
-    shared.close(GRACE).await;
+    let done =
+        data.with_store(context, async |space| work(HostList::new(space.clone())).await).await?;
     done.map_err(source_failed)
 }
 

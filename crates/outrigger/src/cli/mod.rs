@@ -9,6 +9,7 @@ mod backup;
 mod blocks;
 mod ca;
 mod check;
+mod clock;
 mod cluster;
 mod completion;
 mod config;
@@ -26,11 +27,14 @@ mod policy;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod registry;
+mod restore;
+mod restored;
 mod route;
 mod run;
 mod sidecar;
 mod state;
 mod stop;
+mod store;
 mod topic;
 mod version;
 
@@ -92,7 +96,9 @@ enum CliCommand {
     Stop(stop::StopArgs),
     Metadata(metadata::MetadataArgs),
     Backup(backup::BackupArgs),
-    Restore(backup::RestoreArgs),
+    Restore(restore::RestoreArgs),
+    Restored(restored::RestoredArgs),
+    Clock(clock::ClockArgs),
     Verify(backup::VerifyArgs),
     Cluster(cluster::ClusterArgs),
     Host(host::HostArgs),
@@ -174,7 +180,8 @@ fn run(
         .build()
         .map_err(|error| Failure::internal("the runtime could not start").why(error))?;
     let outcome = runtime.block_on(async {
-        let (environment, world) = (Environment::of_process(), TokioWorld::new());
+        let environment = Environment::of_process();
+        let world = TokioWorld::with_uptime(outrigger_platform::uptime_ns);
         let settings = global.settings;
         let store_in_folder = folder::store;
         dispatch(
@@ -207,8 +214,10 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::Metadata(args) => Box::pin(metadata::run(args, context)),
         CliCommand::Stop(args) => Box::pin(stop::run(args, context)),
         CliCommand::Backup(args) => Box::pin(backup::backup(args, context)),
-        CliCommand::Restore(args) => Box::pin(backup::restore(args, context)),
-        CliCommand::Verify(args) => Box::pin(ready(backup::verify(&args, &context))),
+        CliCommand::Restore(args) => Box::pin(restore::run(args, context)),
+        CliCommand::Restored(args) => Box::pin(restored::run(args, context)),
+        CliCommand::Clock(args) => Box::pin(clock::run(args, context)),
+        CliCommand::Verify(args) => Box::pin(backup::verify(args, context)),
         CliCommand::Host(args) => Box::pin(host::run(args, context)),
         CliCommand::Ca(args) => Box::pin(ca::run(args, context)),
         CliCommand::Cluster(args) => Box::pin(cluster::run(args, context)),

@@ -17,7 +17,10 @@ const GROUPS: [(&str, &[&str]); 9] = [
         "Commands to observe and troubleshoot",
         &["console", "doctor", "trace", "flow", "review", "slo", "metadata", "explain"],
     ),
-    ("Commands to operate the store", &["backup", "restore", "verify", "cluster", "host", "ca"]),
+    (
+        "Commands to operate the store",
+        &["backup", "restore", "restored", "verify", "clock", "cluster", "host", "ca"],
+    ),
     ("Commands for installation", &["k8s", "completion", "version"]),
 ];
 

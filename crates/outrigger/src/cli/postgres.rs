@@ -5,10 +5,10 @@ use outrigger_command::{
     failure::{Exit, Failure},
 };
 use outrigger_connectors::postgres::Server;
-use outrigger_engine_local::{Local, Options, Restored};
 use outrigger_engine_postgres::{Connect, ImportError, Replication, import};
 use outrigger_kernel::{Deadline, within};
-use std::{path::Path, sync::Arc, time::Duration};
+use outrigger_node::backups::Staged;
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 /// How long `doctor` waits for the server.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -54,12 +54,12 @@ impl Database {
         }
     }
 
-    /// Restores a backup into a temporary data folder with `unpack`, and imports that folder into the database.
+    /// Restores a backup into a temporary data folder with `stage`, and imports that folder into the database.
     pub(super) async fn restore(
         &self,
-        unpack: impl FnOnce(&Path) -> Result<Restored, Failure>,
+        stage: impl AsyncFnOnce(PathBuf) -> Result<Staged, Failure>,
         context: &Context,
-    ) -> Result<Restored, Failure> {
+    ) -> Result<Staged, Failure> {
         let failed = || {
             Failure::new(
                 "OUTR-0031",
@@ -70,14 +70,13 @@ impl Database {
         let temporary = tempfile::tempdir().map_err(|error| {
             failed().why(error).help("set TMPDIR to a folder with room for the data")
         })?;
-        let folder = temporary.path().join("data");
-        let restored = unpack(&folder)?;
-        let local = Local::open(&folder, Arc::clone(&context.world) as _, Options::default())
-            .map_err(|error| failed().why(error))?;
+        let staged = stage(temporary.path().join("data")).await?;
+        let local =
+            staged.open(&(context.world.clone() as _)).map_err(|error| failed().why(error))?;
         let imported = import(&self.connect, &*local, &*context.world).await;
         local.close().await;
         match imported {
-            Ok(()) => Ok(restored),
+            Ok(()) => Ok(staged),
             Err(error @ ImportError::Occupied) => {
                 Err(failed().why(error).help("restore into a new database"))
             }

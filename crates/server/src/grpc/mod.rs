@@ -19,6 +19,7 @@ use crate::{
     errors::{Fault, catalogue},
     health::GrpcHealth,
     host::Host,
+    http::AdminAudit,
     idempotency,
     listener::body_memory::Sending,
     telemetry::access_log,
@@ -365,6 +366,12 @@ impl GrpcRouter {
         {
             let mut call = Call::new(self, request.headers());
             call.method = Some((path, rpc));
+            // gRPC has no methods that are known to be safe, so reads are told by their names.
+            if let Some(AdminAudit(record)) = AdminAudit::of(&self.host, request.headers())
+                && !["Get", "List", "Query", "Wait"].iter().any(|verb| rpc.name.starts_with(verb))
+            {
+                record(&self.host, rpc.name, format!("gRPC {path}")).await;
+            }
             let answer =
                 if rpc.api != "invoke" && idempotency::has_key(&self.host, request.headers()) {
                     Box::pin(idempotency::detached(&self.host, request, |it| (rpc.serve)(call, it)))

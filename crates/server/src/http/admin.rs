@@ -2,6 +2,7 @@
 
 use super::{Exchange, route::Access};
 use crate::{
+    Host,
     errors::{Fault, catalogue},
     host::constant_time_eq,
     names,
@@ -43,8 +44,39 @@ impl fmt::Debug for AdminToken {
 #[derive(Clone, Copy, Debug)]
 pub struct OperatorTokens(pub for<'a> fn(&'a Exchange<'a>, &'a str) -> BoxFuture<'a, bool>);
 
+/// A [part](crate::HostState::part) of a host: records the name and the target of a request that acts with the admin token.
+#[derive(Clone, Copy, Debug)]
+pub struct AdminAudit(pub for<'a> fn(&'a Host, &'a str, String) -> BoxFuture<'a, ()>);
+
+impl AdminAudit {
+    /// The recorder of `host`, if `headers` have its admin token.
+    pub(crate) fn of(host: &Host, headers: &HeaderMap) -> Option<Self> {
+        if host.settings.admin_token.as_ref()?.is_in(headers) {
+            host.part().get().copied()
+        } else {
+            None
+        }
+    }
+}
+
+/// Refuses a request that needs an operator's token and has none. Records one that changes something with the admin token.
+pub(super) async fn admit(x: &Exchange<'_>) -> Result<(), Fault> {
+    if let Err(fault) = authorize(x) {
+        return if Box::pin(has_operator_token(x)).await { Ok(()) } else { Err(fault) };
+    }
+    if matches!(x.matched.route.access, Access::Admin | Access::Owner)
+        && !x.parts.method.is_safe()
+        && let Some(AdminAudit(record)) = AdminAudit::of(x.host, &x.parts.headers)
+    {
+        let separator = if x.query.0.is_empty() { "" } else { "?" };
+        let target = format!("{} {}{separator}{}", x.parts.method, x.path, x.query.0);
+        record(x.host, x.matched.route.name, target).await;
+    }
+    Ok(())
+}
+
 /// Whether the request carries the stored token of an operator.
-pub(super) async fn has_operator_token(x: &Exchange<'_>) -> bool {
+async fn has_operator_token(x: &Exchange<'_>) -> bool {
     let given = x.parts.headers.get(names::ADMIN_TOKEN).and_then(|given| given.to_str().ok());
     match x.host.part::<OperatorTokens>().get().zip(given) {
         Some((OperatorTokens(opens), given)) => opens(x, given).await,
@@ -53,7 +85,7 @@ pub(super) async fn has_operator_token(x: &Exchange<'_>) -> bool {
 }
 
 /// Refuses a request that needs the admin token and does not carry it.
-pub(super) fn authorize(x: &Exchange<'_>) -> Result<(), Fault> {
+fn authorize(x: &Exchange<'_>) -> Result<(), Fault> {
     let Some(token) = &x.host.settings.admin_token else { return Ok(()) };
     let is_other = |app: &str| !app.is_empty() && app != &*x.host.app_id;
     let scope = match x.matched.route.access {

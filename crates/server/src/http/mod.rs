@@ -19,7 +19,7 @@ pub mod query;
 pub mod route;
 pub mod typed;
 
-pub use admin::{AdminToken, OperatorTokens};
+pub use admin::{AdminAudit, AdminToken, OperatorTokens};
 pub use call::Call;
 pub use message::{ErrorCode, Query, Reply, data, empty, reply, set_header};
 pub(crate) use message::{clean, read};
@@ -38,6 +38,7 @@ use crate::{
 };
 use bytes::Bytes;
 use cross_origin::{allow_origin, preflight};
+use futures_util::{TryFutureExt, future::ready};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header,
     request::Parts,
@@ -203,9 +204,8 @@ pub(crate) async fn handle_from(
     let mut reply = if !has_one_host(&parts) {
         malformed("the request must have one Host header").into_reply()
     } else if needs_no_token || host.settings.admits(&parts.headers) {
-        let answer = match pipeline_result.map(|()| admin::authorize(&exchange)) {
-            Ok(Err(fault)) if !Box::pin(admin::has_operator_token(&exchange)).await => Err(fault),
-            Ok(_) => (matched.route.handler)(&exchange, body).await,
+        let answer = match ready(pipeline_result).and_then(|()| admin::admit(&exchange)).await {
+            Ok(()) => (matched.route.handler)(&exchange, body).await,
             Err(fault) => Err(fault),
         };
         answer.unwrap_or_else(Fault::into_reply)

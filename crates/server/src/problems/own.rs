@@ -4,9 +4,13 @@ use super::{ListedProblem, Severity};
 use crate::{calls::hanging, health, host::Host, registry::forward::other_processes};
 use outrigger_kernel::Wall;
 use outrigger_work::{Tracked, Tracker};
+use std::time::Duration;
 
 /// Why a subscription or an input binding of an app without a port is not served, and the remedy.
 pub const NO_PORT: &str = "the app has no port to deliver to: give it --app-port, or leave it out of the resource's scopes";
+
+/// A clock that is further from the store's time is a problem.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(1);
 
 impl ListedProblem {
     /// The problem of a resource that needs the app's port. It is a warning, since the resource may be meant for other apps.
@@ -35,6 +39,7 @@ fn reported(host: &Host) -> &Tracker<ListedProblem> {
 
 pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
     let (mut problems, app) = (health::problems(host), host.storage_name());
+    problems.extend(wrong_clock(host));
     problems.extend(hanging::problems(host));
     problems.extend(reported(host).select(|problem| Some(problem.clone())));
     let components = host.components.load();
@@ -71,4 +76,23 @@ pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
         problems.push(problem.about("process", node.instance.id));
     }
     problems
+}
+
+fn wrong_clock(host: &Host) -> Option<ListedProblem> {
+    let own = host.world.host_wall();
+    let store = host.world.wall();
+    if own.distance(store) <= CLOCK_ERROR_MAX {
+        return None;
+    }
+    let side = if own > store { "ahead of" } else { "behind" };
+    let what = format!(
+        "the clock of a host is {:.0} s {side} the store's time",
+        own.distance(store).as_secs_f64()
+    );
+    let cause = "Outrigger goes by the store's time: synchronise the host with NTP, or if its clock is right, check the store's";
+    Some(
+        ListedProblem::new(Severity::Warning, "clock-wrong", &host.storage_name(), what)
+            .cause(cause)
+            .next("outrigger clock show"),
+    )
 }

@@ -11,9 +11,11 @@ use crate::{
 };
 use futures_util::future::try_join_all;
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{Corrupt, Direction, KeyRange, Level, Record, Snapshot, Write};
-use outrigger_work::{Row, Scan};
-use std::{error::Error, sync::Arc, time::Duration};
+use outrigger_keyspace::{
+    Corrupt, Direction, KeyRange, Level, Record, Snapshot, Space, StoreFault, Write,
+};
+use outrigger_work::{Row, Scan, pins};
+use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
 /// How long a blob is kept whose message was never committed; far longer than uploads may take.
 const ORPHAN_AGE: Duration = Duration::from_secs(60 * 60);
@@ -52,10 +54,14 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
         let Ok(store) = store(shared) else { return Ok(true) };
         (range, any) = (range.after(&last.key), true);
         let (mut names, mut marks, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
+        let pinned_after = pins::pinned_after(&*snapshot).await?;
         for entry in page.entries {
             let (_, name) = BLOBS.decode_key(&entry.key)?;
             let started = Wall(Upload::decode_record(entry.value.bytes)?.started_at_ms);
-            if is_referenced(&*snapshot, &name).await?.unwrap_or(now.since(started) < ORPHAN_AGE) {
+            if is_referenced(&*snapshot, &name, pinned_after)
+                .await?
+                .unwrap_or(now.since(started) < ORPHAN_AGE)
+            {
                 continue;
             }
             let (key, value) = (entry.key, Upload::default().encode_record());
@@ -78,11 +84,18 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
     }
 }
 
-/// Whether a stored message refers to the blob; `None` if it has no referrers.
-async fn is_referenced(snapshot: &dyn Snapshot, name: &str) -> Result<Option<bool>, StoreError> {
+/// Whether a stored message refers to the blob, or one that a backup has yet to see; `None` if it has no referrers.
+async fn is_referenced(
+    snapshot: &dyn Snapshot,
+    name: &str,
+    pinned_after: u64,
+) -> Result<Option<bool>, StoreError> {
     let mut scan = Scan::new(snapshot, &REFERRERS, REFERRERS.range(&(name.to_owned(),)));
     let mut referenced = None;
     while let Some(Row { key: (_, mut stamp), value, .. }) = scan.next().await? {
+        if stamp.revision > pinned_after {
+            return Ok(Some(true));
+        }
         let Referrer { mut key, before } = value;
         if let Some(before) = before {
             let index = u16::try_from(before).ok().and_then(|by| stamp.index.checked_sub(by));
@@ -95,4 +108,22 @@ async fn is_referenced(snapshot: &dyn Snapshot, name: &str) -> Result<Option<boo
         referenced = Some(false);
     }
     Ok(referenced)
+}
+
+/// The [location](super::BlobStore::location) of each blob that has been uploaded and is not being deleted, by its name.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn stored_blobs(space: &Space) -> Result<BTreeMap<String, String>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let mut blobs = Scan::new(&*snapshot, &BLOBS, BLOBS.range(&()));
+    let mut found = BTreeMap::new();
+    while let Some(Row { key: (_, name), value, .. }) = blobs.next().await? {
+        let referrers =
+            snapshot.scan(&REFERRERS.range(&(name.clone(),)), 1, Direction::Forward).await?;
+        if !referrers.entries.is_empty() {
+            found.insert(name, value.location);
+        }
+    }
+    Ok(found)
 }

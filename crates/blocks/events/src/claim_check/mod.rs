@@ -42,6 +42,11 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
 
     /// Deletes a blob, if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), String>>;
+
+    /// The folder or URL at which a backup finds the blobs; empty if there is none.
+    fn location(&self) -> String {
+        String::new()
+    }
 }
 
 /// Where a broker keeps large payloads.
@@ -114,7 +119,8 @@ pub(crate) async fn upload(
     payloads: &[(String, Bytes)],
     deadline: Deadline,
 ) -> Result<(), PublishError> {
-    let value = Upload { started_at_ms: shared.space.now().0 }.encode_record();
+    let location = store(shared).map(|it| it.location()).unwrap_or_default();
+    let value = Upload { started_at_ms: shared.space.now().0, location }.encode_record();
     let names = payloads.iter().map(|(name, _)| {
         let key = BLOBS.key(&(shared.name.to_string(), name.clone()));
         Write::Put { key, value: value.clone(), expires_at: None }

@@ -163,7 +163,9 @@ impl Duties {
             ready.push(stages.ready.clone());
             let (host, space) = (Arc::clone(host), self.sagas.space().clone());
             self.sagas.spawn(async move {
+                stages.stop.run_until_cancelled(space.while_held()).await;
                 match &duty {
+                    _ if stages.stop.is_cancelled() => {}
                     Duty::Trigger { .. } => {
                         run_unless_on_standby(&host, &space, &duty, &stages).await
                     }

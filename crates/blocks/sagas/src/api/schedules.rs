@@ -81,6 +81,14 @@ pub(super) async fn run(
             let next = match tx.get(&SCHEDULES, key).await?.map(|(due, _)| Wall(due.at_ms)) {
                 None => schedule.after(world.wall()),
                 Some(due) if Some(due) == started => schedule.following(due, world.wall()),
+                // It was set by a clock that was ahead.
+                Some(due)
+                    if schedule
+                        .after(world.wall().plus(SLEEP_MAX))
+                        .is_some_and(|next| next < due) =>
+                {
+                    schedule.after(world.wall())
+                }
                 due => return Ok(due),
             };
             tx.put(&SCHEDULES, key, &Due { at_ms: next.map_or(u64::MAX, |next| next.0) }, None);

@@ -3,13 +3,13 @@
 use super::{StateComponent, operation::StateStore};
 use crate::{
     Cache, CacheSettings, EncryptionMark,
-    cache::backlog,
+    cache::{Owner, QueueChoice, backlog},
     metrics::{CacheMetrics, PENDING_WRITES},
     tables::{PENDING, WRITTEN},
 };
 use futures_util::future::join_all;
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{Level, Space, StoreFault};
+use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
 use outrigger_server::{
     Component, Components, Host,
     metrics::Sample,
@@ -29,6 +29,7 @@ const PATIENCE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_s
 pub struct CachedComponent {
     pub(super) space: Space,
     settings: CacheSettings,
+    pub(super) choice: Option<QueueChoice>,
     /// It starts once the component is in use, so a reload that is refused flushes nothing.
     running: OnceLock<(Arc<Cache>, CacheMetrics)>,
 }
@@ -37,13 +38,21 @@ impl CachedComponent {
     /// A component whose log and pending writes are in `space`.
     #[must_use]
     pub fn new(space: Space, settings: CacheSettings) -> Self {
-        Self { space, settings, running: OnceLock::new() }
+        Self { space, settings, choice: None, running: OnceLock::new() }
     }
 
     /// Its settings.
     #[must_use]
     pub fn settings(&self) -> &CacheSettings {
         &self.settings
+    }
+
+    /// The queue of its pending writes.
+    pub(super) async fn queue(&self, snapshot: &dyn Snapshot) -> Result<Owner, StoreFault> {
+        match &self.choice {
+            Some(choice) => choice.peek(snapshot).await,
+            None => Ok(self.settings.owner.clone()),
+        }
     }
 
     fn running(
@@ -60,6 +69,7 @@ impl CachedComponent {
                     self.space.clone(),
                     store.store.clone(),
                     mark.cloned(),
+                    self.choice.clone(),
                     settings,
                     Box::new(move || loads.add(1)),
                 ),

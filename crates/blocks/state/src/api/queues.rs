@@ -1,7 +1,7 @@
 //! The events of an outbox and the pending writes of a cache, as [`Queue`]s that a reload must not leave behind.
 
 use super::{CachedComponent, OutboxPublisher, StateComponent};
-use crate::{CacheSettings, tables::PENDING};
+use crate::{CacheSettings, cache::QueueChoice, tables::PENDING};
 use outrigger_events::Relay;
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Level, Space};
@@ -29,21 +29,23 @@ pub(crate) fn abandoned(old: &Components, new: &Components) -> Vec<Box<dyn Queue
         }
     }
     for (name, cache) in old.of::<CachedComponent>() {
+        let Some(choice) = cache.choice.clone() else { continue };
         let CacheSettings { owner, store: old_store, .. } = cache.settings();
-        // The address is no part of it: a server that has moved must get the writes that have waited for it.
-        let destination = |all: &Components| {
-            let (_, cache) = caches(all).find(|(_, it)| it.owner == *owner)?;
-            let store = all.of::<StateComponent>().get(&cache.store)?;
+        let destination = |all: &Components, cache: &CachedComponent| {
+            let store = all.of::<StateComponent>().get(&cache.settings().store)?;
+            // The address is no part of it: a server that has moved must get the writes that have waited for it.
             Some((Arc::clone(&store.name), discriminant(&store.store), store.prefix.clone()))
         };
-        if destination(old) != destination(new) {
+        let new_caches = || new.of::<CachedComponent>().values();
+        let heirs = || new_caches().filter(|it| destination(new, it) == destination(old, cache));
+        if !heirs().any(|it| it.settings().owner == *owner) {
+            let namesake = new_caches().map(|it| it.settings()).find(|it| it.owner == *owner);
             queues.push(Box::new(PendingWrites {
                 component: name.clone(),
                 space: cache.space.clone(),
-                owner: owner.clone(),
-                new_store: destination(new)
-                    .map(|(store, ..)| store)
-                    .filter(|it| **it != *old_store),
+                choice,
+                heirs: heirs().filter_map(|it| it.choice.clone()).collect(),
+                new_store: namesake.map(|it| it.store.clone()).filter(|it| it != old_store),
             }));
         }
     }
@@ -60,11 +62,6 @@ pub(super) fn relays(all: &Components) -> impl Iterator<Item = (&String, &Relay)
 pub(crate) fn publishers(all: &Components) -> impl Iterator<Item = (&String, &OutboxPublisher)> {
     let stores = all.of::<StateComponent>().iter();
     stores.filter_map(|(name, it)| Some((name, it.outbox.as_ref()?.publisher.as_ref()?)))
-}
-
-/// The same for caches.
-pub(super) fn caches(all: &Components) -> impl Iterator<Item = (&String, &CacheSettings)> {
-    all.of::<CachedComponent>().iter().map(|(name, it)| (name, it.settings()))
 }
 
 /// What passes the events of an outbox on.
@@ -107,10 +104,11 @@ impl Queue for OutboxEvents {
 struct PendingWrites {
     component: String,
     space: Space,
-    /// The app, and the name under which the writes wait.
-    owner: (String, String),
+    choice: QueueChoice,
+    /// The caches of the same store after the reload. One of them may go on with this queue.
+    heirs: Vec<QueueChoice>,
     /// The other store that the cache names from now on. Writes that were made for it are not left behind.
-    new_store: Option<Arc<str>>,
+    new_store: Option<String>,
 }
 
 impl Queue for PendingWrites {
@@ -127,14 +125,20 @@ impl Queue for PendingWrites {
     }
 
     fn remedy(&self) -> &'static str {
-        "give a renamed cache the entry adopts; or first change only its entry writes to through, in all runtimes, and let its store take them"
+        "first change only its entry writes to through, in all runtimes, and let its store take them"
     }
 
     /// Later writes count too: their flush would replace what the app writes after the reload.
     fn has_work_from(&self, _: Wall) -> BoxFuture<'_, Option<bool>> {
         Box::pin(async {
             let snapshot = self.space.snapshot(Level::Linearizable).await.ok()?;
-            let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&self.owner));
+            let queue = self.choice.peek(&*snapshot).await.ok()?;
+            for heir in &self.heirs {
+                if heir.peek(&*snapshot).await.ok()? == queue {
+                    return Some(false);
+                }
+            }
+            let mut rows = Scan::new(&*snapshot, &PENDING, PENDING.range(&queue));
             while let Some(row) = rows.next().await.ok()? {
                 if self.new_store.as_deref() != Some(&row.value.store) {
                     return Some(true);

@@ -163,7 +163,7 @@ impl Cache {
     /// Evicts what has been invalidated since the revision that was `read`, at its time. Returns the new revision.
     async fn read_log(&self, read: Option<(u64, Mono, Wall)>) -> Result<u64, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let backlog = Some(backlog(&*snapshot, &self.settings.owner).await?.0);
+        let backlog = Some(backlog(&*snapshot, self.queue().await?).await?.0);
         self.backlog.send_if_modified(|known| std::mem::replace(known, backlog) != backlog);
         // Entries expire by the store's clock, which may jump.
         let age = |began, time: Wall| {

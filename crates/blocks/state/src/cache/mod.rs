@@ -12,11 +12,14 @@
 //! are seen within the lifetime of entries.
 
 mod invalidation;
+mod queue;
 mod write_back;
 
 pub use invalidation::Writing;
 pub use write_back::has_pending_write;
 pub(crate) use write_back::{backlog, flushers};
+
+pub(crate) use queue::{Owner, QueueChoice};
 
 use crate::{ANSWER_BYTES_MAX, AnyStore, EncryptionMark, GetError, Item, KEYS_PER_READ_MAX};
 use futures_util::{StreamExt, stream};
@@ -34,7 +37,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tokio_util::sync::CancellationToken;
 
 /// How long after a read of the log the entries are used.
@@ -76,6 +79,9 @@ pub struct Cache {
     /// Keeps a flush from writing unencrypted values to an encrypted store.
     mark: Option<Arc<EncryptionMark>>,
     settings: CacheSettings,
+    /// Without a choice, the queue is that of the owner in the settings.
+    choice: Option<QueueChoice>,
+    queue: OnceCell<Owner>,
     /// Replaced when all are evicted, so that no load from before is stored.
     entries: RwLock<Entries>,
     /// The monotonic time until which the entries may be used.
@@ -99,13 +105,14 @@ impl Cache {
         settings: CacheSettings,
         on_load: Box<dyn Fn() + Send + Sync>,
     ) -> Arc<Self> {
-        Self::start_with_mark(space, store, None, settings, on_load)
+        Self::start_with_mark(space, store, None, None, settings, on_load)
     }
 
     pub(crate) fn start_with_mark(
         space: Space,
         store: AnyStore,
         mark: Option<Arc<EncryptionMark>>,
+        choice: Option<QueueChoice>,
         settings: CacheSettings,
         on_load: Box<dyn Fn() + Send + Sync>,
     ) -> Arc<Self> {
@@ -119,6 +126,8 @@ impl Cache {
             space,
             store,
             mark,
+            choice,
+            queue: OnceCell::new(),
             settings,
             on_load,
         });
@@ -151,6 +160,12 @@ impl Cache {
     #[must_use]
     pub fn settings(&self) -> &CacheSettings {
         &self.settings
+    }
+
+    /// The queue of its pending writes.
+    async fn queue(&self) -> Result<&Owner, StoreFault> {
+        let Some(choice) = &self.choice else { return Ok(&self.settings.owner) };
+        self.queue.get_or_try_init(|| Box::pin(choice.settle(&self.space))).await
     }
 
     /// Whether writes were pending at the last read of the log, or may have been.

@@ -3,7 +3,7 @@
 //! A flush reads the store's etag, then the row, writes by that etag, and deletes the row if it is unchanged. A key that is
 //! absent has no etag to hold a late write off, so no flush begins while another one's write may be on its way.
 
-use super::{CLOSING_MAX, Cache, CacheSettings, TRUSTED_FOR};
+use super::{CLOSING_MAX, Cache, CacheSettings, Owner, TRUSTED_FOR};
 use crate::{
     AnyStore, ApplyError, Change, Concurrency, Delete, IllegalKey, Item, OPERATIONS_MAX, Refusal,
     Set, Ttl,
@@ -66,7 +66,7 @@ pub(crate) fn flushers(space: &Space, (app, name): &(String, String)) -> Slots {
     Slots::new(space, "cache flushes", &format!("{app}/{name}"), 1)
 }
 
-fn location_hash(store: &AnyStore) -> Option<u64> {
+pub(super) fn location_hash(store: &AnyStore) -> Option<u64> {
     let AnyStore::External(store) = store else { return None };
     store.location().map(|it| xxhash_rust::xxh3::xxh3_64(it.as_bytes()))
 }
@@ -82,20 +82,23 @@ fn of_own_store(fault: impl Into<StoreFault>) -> StoreFault {
     }
 }
 
-impl Cache {
-    fn pending_key(&self, key: &str) -> Bytes {
-        let (app, name) = self.settings.owner.clone();
-        PENDING.key(&(app, name, Tail(key.to_owned())))
-    }
+fn pending_key((app, name): &Owner, key: &str) -> Bytes {
+    PENDING.key(&(app.clone(), name.clone(), Tail(key.to_owned())))
+}
 
+impl Cache {
     /// For each key that has a pending write, the value that this gives it.
     pub(crate) async fn pending(
         &self,
         keys: &[String],
     ) -> Result<Vec<Option<Option<Item>>>, StoreFault> {
-        let keys: Vec<_> = keys.iter().map(|key| self.pending_key(key)).collect();
-        let reading =
-            async { self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await };
+        let reading = async {
+            let queue = self.queue().await?;
+            let rows = Vec::from_iter(keys.iter().map(|key| pending_key(queue, key)));
+            Ok::<_, StoreFault>(
+                self.space.snapshot(Level::Linearizable).await?.get_many(&rows).await?,
+            )
+        };
         // Another runtime may write back, as during a deploy. Unless that is known, write-through goes on without the key space.
         let rows = if self.settings.writes_back || self.has_backlog() {
             reading.await.map_err(of_own_store)?
@@ -130,14 +133,13 @@ impl Cache {
                 format!("{pending_max} writes wait for {store}, and maxPending allows no more");
             return Err(StoreFault::Full(why).into());
         }
+        let queue = self.queue().await.map_err(of_own_store)?;
         let now = self.space.now();
         let delta = i64::try_from(keys.len()).unwrap_or(i64::MAX);
-        let mut writes = vec![
-            Write::Add { key: WRITTEN.key(&self.settings.owner), delta },
-            self.invalidation(keys.clone()),
-        ];
+        let mut writes =
+            vec![Write::Add { key: WRITTEN.key(queue), delta }, self.invalidation(keys.clone())];
         for change in changes {
-            let (key, bytes) = (self.pending_key(change.key()), change.key().len());
+            let (key, bytes) = (pending_key(queue, change.key()), change.key().len());
             if key.len() > limits::KEY_BYTES_MAX {
                 let max = limits::KEY_BYTES_MAX.saturating_sub(key.len() - bytes);
                 return Err(ApplyError::Key(IllegalKey::TooLong { bytes, max }));
@@ -167,11 +169,12 @@ impl Cache {
     pub(super) async fn flush_until_closed(self: &Arc<Self>) {
         let mut backlog = self.backlog.subscribe();
         let is_needed = async {
-            self.settings.writes_back || backlog.wait_for(|it| *it > Some(0)).await.is_ok()
+            if !self.settings.writes_back {
+                drop(backlog.wait_for(|it| *it > Some(0)).await);
+            }
+            until_done(self.world(), "cache flushes", || self.queue()).await
         };
-        if self.closing.run_until_cancelled(is_needed).await.is_none() {
-            return;
-        }
+        let Some(queue) = self.closing.run_until_cancelled(is_needed).await else { return };
         let busy = Arc::new(tokio::sync::Mutex::new(()));
         let task = |slot: Slot| {
             let (cache, busy) = (Arc::clone(self), Arc::clone(&busy));
@@ -188,12 +191,15 @@ impl Cache {
                 within(self.world(), Deadline::after(self.world(), CLOSING_MAX), busy.lock()).await,
             );
         };
-        flushers(&self.space, &self.settings.owner).run(stop, task).await;
+        flushers(&self.space, queue).run(stop, task).await;
     }
 
     async fn flush_as_owner(&self, slot: &Slot) {
-        let (world, key) = (self.world(), FLUSHING.key(&self.settings.owner));
-        let read = || async { self.space.snapshot(Level::Linearizable).await?.get(&key).await };
+        let world = self.world();
+        let read = || async {
+            let key = FLUSHING.key(self.queue().await?);
+            Ok::<_, StoreFault>(self.space.snapshot(Level::Linearizable).await?.get(&key).await?)
+        };
         if until_done(world, "cache flushes", read).await.is_some() {
             world.sleep(TIMEOUT).await;
         }
@@ -227,7 +233,7 @@ impl Cache {
                     let cache = &self.settings.owner.1;
                     tracing::warn!(
                         cache,
-                        "the cache stops or is reloaded with pending writes; only a cache of its name flushes them"
+                        "the cache stops or is reloaded with pending writes; the next cache of its store flushes them"
                     );
                 }
                 return;
@@ -243,8 +249,8 @@ impl Cache {
         fence: &Fence,
         failed: &mut BTreeSet<String>,
     ) -> Result<String, StoreFault> {
-        let (owner, snapshot) =
-            (&self.settings.owner, self.space.snapshot(Level::Linearizable).await?);
+        let owner = self.queue().await?;
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let ((count, before), mut range) =
             (backlog(&*snapshot, owner).await?, PENDING.range(owner));
         if count == 0 {
@@ -345,6 +351,7 @@ impl Cache {
         fence: &Fence,
     ) -> Result<Result<(), ApplyError>, StoreFault> {
         let world = self.world();
+        let queue = self.queue().await?;
         let stored =
             match within(world, Deadline::after(world, TIMEOUT), self.store.get_many(keys)).await {
                 Ok(Ok(stored)) => stored,
@@ -353,10 +360,10 @@ impl Cache {
             };
         let (deadline, rows) = (
             Deadline::after(world, TIMEOUT),
-            &keys.iter().map(|key| self.pending_key(key)).collect::<Vec<_>>(),
+            &keys.iter().map(|key| pending_key(queue, key)).collect::<Vec<_>>(),
         );
         let claim = |tx: Tx| async move {
-            tx.put(&FLUSHING, &self.settings.owner, &Flushing {}, None);
+            tx.put(&FLUSHING, queue, &Flushing {}, None);
             Ok(futures_util::future::try_join_all(rows.iter().map(|row| tx.peek_raw(row))).await?)
         };
         let (found, now) = (self.fenced(fence, claim).await?, self.space.now());

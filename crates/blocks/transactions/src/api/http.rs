@@ -24,6 +24,7 @@ const STATEMENTS_MAX: usize = 1_000;
 const ID_BYTES_MAX: usize = 100;
 /// The default and the longest timeout.
 const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(3_600));
+const AFTER_RESTORE: &str = "may or may not be committed: the store was restored, and an operator has yet to decide (`outrigger restored list`)";
 
 routes! {
     /// Commits work in all participants or in none. The response is 200 if it is committed, even while participants are in doubt.
@@ -164,6 +165,7 @@ async fn run(
         Ok(record) if record.decision() == Decision::Abort => {
             (&codes::ABORTED, format!("is aborted: {}", record.reason.trim_end_matches('.')))
         }
+        Ok(record) if record.waits_for_operator() => (&codes::UNKNOWN, AFTER_RESTORE.to_owned()),
         Ok(_) => (&codes::IN_PROGRESS, "is being prepared".to_owned()),
         Err(RunError::Different) => {
             (&codes::MISMATCH, "has other participants or other work".to_owned())
@@ -200,14 +202,19 @@ async fn get(
     let app = named
         .and_then(|it| it.split_once('.'))
         .map_or(app, |(id, namespace)| storage_name(namespace, id));
-    match (coordinator.get(&app, checked(&id)?).await.map_err(store_fault)?, named) {
-        (Some(found), _) => Ok(Json(found.into())),
-        // A participant takes 404 for an abort, so it must not get that from the wrong store.
-        (None, Some(named)) if !coordinator.knows(&app).await.map_err(store_fault)? => Err(
-            malformed(&format!("{named} has coordinated no transaction with this runtime's store")),
-        ),
-        (None, _) => Err(not_found(&id)),
+    if let Some(found) = coordinator.get(&app, checked(&id)?).await.map_err(store_fault)? {
+        return Ok(Json(found.into()));
     }
+    // A participant takes 404 for an abort, so it must not get that from the wrong store, or from one that has lost records.
+    Err(match (coordinator.identity(&app).await.map_err(store_fault)?, named) {
+        (None, Some(named)) => {
+            malformed(&format!("{named} has coordinated no transaction with this runtime's store"))
+        }
+        (Some(identity), _) if identity.lost_after_ms.is_some() => {
+            Fault::new(&codes::UNKNOWN, format!("the transaction {id} {AFTER_RESTORE}"))
+        }
+        _ => not_found(&id),
+    })
 }
 
 async fn forget(

@@ -13,7 +13,8 @@ use outrigger_proto::workflows::ExecutionStalledEvent;
 impl Runner {
     /// Whether this process may run the activity `number` of `record`, or its [`TURN`].
     pub(super) fn may_run(&self, record: &Instance, number: i32) -> bool {
-        self.is_owner() || record.offer(number).is_some_and(|it| self.hub.takes(it))
+        !record.is_stopped()
+            && (self.is_owner() || record.offer(number).is_some_and(|it| self.hub.takes(it)))
     }
 
     /// Declines the turn, with the reason for which it would stall. Returns `false` if nobody knows the workflow.

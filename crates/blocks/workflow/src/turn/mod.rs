@@ -10,6 +10,7 @@ pub(crate) use actions::{child_span, propagated_history, remote, run_of};
 use crate::{
     namespace,
     offers::TURN,
+    restored,
     tables::{Instance, Message, PURGE_TIMER, PendingTimer, START_TIMER},
     time::timestamp,
 };
@@ -180,9 +181,17 @@ pub(crate) fn control(
     let mut events = vec![turn_started(context.now_us)];
     if let Some(EventType::ExecutionTerminated(terminated)) = &event.event_type {
         let output = terminated.input.clone();
+        let completes = record.is_stopped() && output.as_deref() == Some(restored::COMPLETED);
+        let status = if completes {
+            OrchestrationStatus::Completed
+        } else {
+            OrchestrationStatus::Terminated
+        };
+        // A parent's code would not expect that text as a result.
+        let output = if completes { None } else { output };
         events.extend(start.iter().cloned().chain([event]));
         let mut turn = Turn::begin(context, record, events);
-        turn.complete(context, UNNUMBERED, OrchestrationStatus::Terminated, output, None);
+        turn.complete(context, UNNUMBERED, status, output, None);
         return turn;
     }
     // The history may have events that a worker has put aside during the suspension.
@@ -191,7 +200,7 @@ pub(crate) fn control(
     record.is_stalled &= record.is_suspended;
     record.withdraw(TURN);
     events.push(event);
-    Turn::without_worker(context, record, events)
+    Turn::without_worker(context, record, events).restart_clock(context.now_us)
 }
 
 /// Marks the instance as stalled: no connected worker can continue it. Its new events are left for a worker that can.

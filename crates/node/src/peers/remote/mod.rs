@@ -50,7 +50,7 @@ use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
 use outrigger_engine_raft::tls;
 use outrigger_engine_remote::SocketPath;
 use outrigger_identity::{HostCredential, Identity, STORE, Workload, peer};
-use outrigger_kernel::World;
+use outrigger_kernel::{Deadline, World, within};
 use outrigger_server::DirectCallers;
 use std::{
     collections::HashMap,
@@ -113,6 +113,8 @@ struct Attachment {
     own_ip: Option<IpAddr>,
     /// The queue of heartbeats for that host.
     outgoing: mpsc::Sender<Bytes>,
+    /// Cancelled when that host is about to stop.
+    host_leaves: CancellationToken,
     detached: CancellationToken,
 }
 
@@ -282,8 +284,13 @@ impl RemoteStore {
         let response =
             self.hosts.send(&host, Method::POST, &path, streams::queued(outgoing_queue)).await?;
         let own_ip = resolve(&host, &*self.world).await.into_iter().flatten().find_map(own_ip);
-        let attachment =
-            Arc::new(Attachment { host, own_ip, outgoing, detached: self.stop.child_token() });
+        let attachment = Arc::new(Attachment {
+            host,
+            own_ip,
+            outgoing,
+            host_leaves: CancellationToken::new(),
+            detached: self.stop.child_token(),
+        });
         for _ in 0..ACCEPTING {
             let accepting = Arc::clone(self).accept(attachment.host.clone(), Arc::clone(own));
             self.spawn("connections from another host", &attachment.detached, accepting);
@@ -322,7 +329,8 @@ impl RemoteStore {
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
-                () = streams::exchange_heartbeats(from, outgoing, on_heartbeat, time, &self.stop) => {
+                () = attachment.host_leaves.cancelled() => tracing::info!(host, "the host of the store stops; moving to another one"),
+                _ = streams::exchange_heartbeats(from, outgoing, on_heartbeat, time, &self.stop) => {
                     tracing::warn!(host, "the host of the store does not answer; connecting again");
                     self.hosts.reconnect(host);
                 }
@@ -333,6 +341,21 @@ impl RemoteStore {
             self.attachment.store(None);
             detached.cancel();
         }
+    }
+
+    /// Leaves its host, which is about to stop, if another one can serve. Returns when it has attached there, or after a moment.
+    pub(super) async fn move_to_another_host(&self) {
+        let Some(attachment) = self.attachment.load_full() else { return };
+        let moving = async {
+            if self.hosts.has_better_than(&attachment.host).await {
+                let mut attempts = self.absence.subscribe();
+                attachment.host_leaves.cancel();
+                drop(attempts.changed().await);
+            }
+        };
+        within(&*self.world, Deadline::after(&*self.world, START_DELAY), moving)
+            .await
+            .unwrap_or_default();
     }
 
     async fn attach_again(self: &Arc<Self>, own: &Arc<PeerSockets>) -> (Body, Arc<Attachment>) {

@@ -13,12 +13,16 @@
 //! | `via/<address>/<request>` | the node there, for a runtime that does not reach it; only `processes` and `heartbeat` |
 
 use super::{
-    super::sockets::{Open, PeerSockets},
+    super::{
+        relay_drain,
+        sockets::{Open, PeerSockets, connect},
+    },
     BASE,
     hosts::{Nodes, StoreHosts},
     streams,
 };
 use bytes::Bytes;
+use futures_util::future::join_all;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use outrigger_calls::{Body, body};
@@ -37,8 +41,9 @@ use std::{
     time::Duration,
 };
 use tokio::{
+    io::AsyncReadExt,
     net::{UnixListener, UnixStream},
-    sync::mpsc,
+    sync::{mpsc, watch},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -57,6 +62,9 @@ pub(crate) struct StoreServer {
     sockets: PeerSockets,
     store: Served,
     attached: Mutex<HashMap<String, Attached>>,
+    /// Whether no process is attached, and the last one has fallen silent instead of leaving.
+    pub(crate) is_cut_off: watch::Sender<bool>,
+    leaving: CancellationToken,
     world: Arc<dyn World>,
     stop: CancellationToken,
 }
@@ -86,7 +94,33 @@ impl StoreServer {
         stop: CancellationToken,
     ) -> Arc<Self> {
         let (sockets, folder) = (PeerSockets::new(folder, String::new()), folder.to_owned());
-        Arc::new(Self { folder, sockets, store, attached: Mutex::default(), world, stop })
+        Arc::new(Self {
+            folder,
+            sockets,
+            store,
+            attached: Mutex::default(),
+            is_cut_off: watch::Sender::default(),
+            leaving: CancellationToken::new(),
+            world,
+            stop,
+        })
+    }
+
+    /// Has the attached processes [finish their relayed calls](relay_drain), and move to other nodes.
+    pub(crate) async fn drain(&self) {
+        self.leaving.cancel();
+        let processes = Vec::from_iter(self.attached().keys().cloned());
+        let drain = async |process: &String| {
+            let socket = self.sockets.http_of(process).ok()?;
+            // One that is silent, or of an earlier release, is not waited for.
+            let soon = Deadline::after(&*self.world, READ_TIMEOUT);
+            let mut request = within(&*self.world, soon, connect(&socket, relay_drain::PROTOCOL))
+                .await
+                .ok()?
+                .ok()?;
+            request.read_u8().await.ok()
+        };
+        join_all(processes.iter().map(drain)).await;
     }
 
     pub(crate) async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
@@ -116,6 +150,12 @@ impl StoreServer {
                 let gone = self.sockets.is_gone(process).await;
                 Ok(status(if gone { StatusCode::NOT_FOUND } else { StatusCode::NO_CONTENT }))
             }
+            // A call that began now would be cut off. In a cluster, its callee is about to move.
+            "processes"
+                if self.leaving.is_cancelled() && matches!(self.store, Served::Single(_)) =>
+            {
+                Ok(status(StatusCode::SERVICE_UNAVAILABLE))
+            }
             "processes" => self.process(process, body).await,
             // A remote process cannot take the name of a live local one.
             "attach" if !self.is_attached(process) && !self.sockets.is_gone(process).await => {
@@ -140,7 +180,11 @@ impl StoreServer {
             Served::Node(node, _) => {
                 let NodeStatus { cluster, members, .. } = node.node_status();
                 let addresses = members.into_iter().map(|member| member.address).collect();
-                Nodes { cluster, can_serve: node.can_serve(), addresses }
+                Nodes {
+                    cluster,
+                    can_serve: node.can_serve() && !self.leaving.is_cancelled(),
+                    addresses,
+                }
             }
             Served::Single(space) => {
                 let read = async { space.snapshot(Level::Linearizable).await?.get(b"\0").await };
@@ -200,6 +244,7 @@ impl StoreServer {
         // Replace an earlier attachment, whose broken connection may not have been detected yet.
         let earlier = attached.insert(process.to_owned(), new);
         earlier.iter().for_each(|earlier| earlier.detached.cancel());
+        self.is_cut_off.send_replace(false);
         drop(attached);
         tracing::info!(process, "a runtime of another host uses the data folder");
         let (outgoing, outgoing_queue) = mpsc::channel(QUEUE);
@@ -216,15 +261,18 @@ impl StoreServer {
                     server.world.sleep(CHECK_INTERVAL).await;
                 }
             };
-            tokio::select! {
-                () = deleted => {}
-                () = streams::exchange_heartbeats(from, &outgoing, on_heartbeat, (&*server.world, streams::IDLE_TIMEOUT), &detached) => {}
-                () = pass => {}
-            }
+            let silence = tokio::select! {
+                () = deleted => Duration::ZERO,
+                silence = streams::exchange_heartbeats(from, &outgoing, on_heartbeat, (&*server.world, streams::IDLE_TIMEOUT), &detached) => silence,
+                () = pass => Duration::ZERO,
+            };
             let mut attached = server.attached();
             if !detached.is_cancelled() || server.stop.is_cancelled() {
                 detached.cancel();
                 attached.remove(&process);
+                if attached.is_empty() && silence >= streams::FAILOVER_TIMEOUT {
+                    server.is_cut_off.send_replace(true);
+                }
                 sockets.close();
                 tracing::info!(process, "a runtime of another host is gone");
             }

@@ -126,33 +126,37 @@ impl Records {
 
 /// Passes heartbeats from the other host to `on_heartbeat`, and sends keep-alives through `outgoing`, until the
 /// connection ends or is idle for `timeout`, or until `stop`.
+/// Returns for how long the other side has been silent by then.
 pub(super) async fn exchange_heartbeats(
     mut from: Body,
     outgoing: &mpsc::Sender<Bytes>,
     mut on_heartbeat: impl FnMut(&str, &[u8]) + Send,
     (world, timeout): (&dyn World, Duration),
     stop: &CancellationToken,
-) {
+) -> Duration {
+    let mut heard = world.mono();
     let (mut records, nothing) = (Records::default(), record(&"0".repeat(NAME_BYTES), b""));
     let (mut silent, mut due) = (world.sleep(timeout), world.sleep(Duration::ZERO));
     loop {
         tokio::select! {
-            () = stop.cancelled() => return,
-            () = outgoing.closed() => return,
-            () = &mut silent => return,
+            () = stop.cancelled() => break,
+            () = outgoing.closed() => break,
+            () = &mut silent => break,
             () = &mut due => {
                 // If the queue is full, the queued heartbeats serve as keep-alives.
                 drop(outgoing.try_send(nothing.clone()));
                 due = world.sleep(KEEP_ALIVE_INTERVAL);
             }
             piece = from.frame() => {
-                let Some(Ok(piece)) = piece else { return };
+                let Some(Ok(piece)) = piece else { break };
                 silent = world.sleep(timeout);
-                let Ok(received) = records.take(piece.data_ref().map_or(&[], |data| data)) else { return };
+                heard = world.mono();
+                let Ok(received) = records.take(piece.data_ref().map_or(&[], |data| data)) else { break };
                 received.iter().for_each(|(process, heartbeat)| on_heartbeat(process, heartbeat));
             }
         }
     }
+    world.mono().since(heard)
 }
 
 /// Forwards the heartbeats that arrive at the proxy socket of `process` to the queue that `outgoing` returns.

@@ -1,6 +1,6 @@
 //! What the commands share that write many entries of a store while apps use it.
 
-use crate::{cli::backup::GRACE, launch};
+use crate::{cli::store::GRACE, launch};
 use outrigger_command::{
     Context,
     failure::{Exit, Failure},

@@ -5,13 +5,12 @@ use super::{
     outbox::{PUBSUB, TOPIC},
 };
 use crate::{
-    api::{CachedComponent, StateComponent, leftovers::misdirected, queues::caches},
-    cache::{backlog, flushers},
-    tables::{MARKS, WRITTEN},
+    api::{CachedComponent, StateComponent, leftovers::misdirected},
+    tables::MARKS,
 };
 use outrigger_command::failure::Failure;
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{Level, StoreFault};
+use outrigger_keyspace::Level;
 use outrigger_resources::{Component, Issue};
 use outrigger_server::{
     Adopts,
@@ -90,9 +89,9 @@ pub(super) async fn verify_store(
     Err(unusable(component, &why).help("keep that name until those sagas have ended"))
 }
 
-/// Refuses a cache that adopts the writes for another store, and warns of one that seems to be renamed without adopting.
+/// Refuses a cache that adopts the writes for another store.
 pub(super) async fn verify_cache(
-    assembly: &mut Assembly<'_>,
+    assembly: &Assembly<'_>,
     component: &Component,
 ) -> Result<(), Failure> {
     let Some(cache) = assembly.built.of::<CachedComponent>().get(&component.head.name) else {
@@ -107,48 +106,5 @@ pub(super) async fn verify_cache(
         return Err(unusable(component, &"the writes that it adopts are for another store")
             .help(leftover.remedy));
     }
-    let Ok(Ok(Some(name))) = within(world, due, running_predecessor(assembly, cache)).await else {
-        return Ok(());
-    };
-    let why = format!(
-        "other runtimes may write back to its store as {name}, and their flushes would replace its newer writes"
-    );
-    let advice = Adopts { name, is_embedded: false }.advice("it");
-    assembly.warn_or_refuse(
-        component,
-        &why,
-        format!("if it is that cache with a new name, {advice}"),
-    )
-}
-
-/// If `cache` is new: the name of a cache of its store that these files lack, and that other runtimes flush.
-async fn running_predecessor(
-    assembly: &Assembly<'_>,
-    cache: &CachedComponent,
-) -> Result<Option<String>, StoreFault> {
-    let own = cache.settings();
-    let snapshot = cache.space.snapshot(Level::Linearizable).await?;
-    let used =
-        Scan::new(&*snapshot, &WRITTEN, WRITTEN.range(&(assembly.storage_name(),))).rows().await?;
-    let was_here = |owner: &_| {
-        assembly.previous.is_some_and(|all| caches(all).any(|(_, it)| it.owner == *owner))
-    };
-    if was_here(&own.owner) || used.iter().any(|row| row.key == own.owner) {
-        return Ok(None);
-    }
-    // A store that these files lack may have been renamed too.
-    let is_other_store =
-        |name: &str| name != own.store && assembly.built.of::<StateComponent>().contains_key(name);
-    for row in used {
-        let (_, name) = &row.key;
-        let own_members = usize::from(was_here(&row.key));
-        let (_, flushed) = backlog(&*snapshot, &row.key).await?;
-        if !assembly.declared.iter().any(|it| is_cache(it) && Adopts::answers_to(it, name))
-            && !is_other_store(&flushed.store)
-            && flushers(&cache.space, &row.key).member_count().await > own_members
-        {
-            return Ok(Some(name.clone()));
-        }
-    }
-    Ok(None)
+    Ok(())
 }

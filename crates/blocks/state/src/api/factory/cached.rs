@@ -4,11 +4,15 @@ use super::adoption;
 use crate::{
     CacheSettings, Capability,
     api::{CachedComponent, StateComponent},
+    cache::QueueChoice,
 };
 use outrigger_command::failure::Failure;
 use outrigger_kernel::BoxFuture;
 use outrigger_resources::{Component, Issue, Settings, spellings};
-use outrigger_server::factory::{Assembly, Backend, Factory, Spec, Stage};
+use outrigger_server::{
+    Adopts,
+    factory::{Assembly, Backend, Factory, Spec, Stage},
+};
 use std::{sync::Arc, time::Duration};
 
 const TYPE: &str = "state.cached";
@@ -59,11 +63,15 @@ impl Factory for CacheFactory {
         let queue = adoption::read(assembly, spec)?.map_or_else(|| name.to_owned(), |it| it.name);
         let cache = read_settings(settings, store, (assembly.storage_name(), queue))?;
         let writes_back = cache.writes_back;
+        let others = assembly.declared.iter().filter(|it| is_cache(it) && it.head.name != name);
+        let siblings = others
+            .map(|it| it.literal(Adopts::SETTING).map_or(&*it.head.name, str::trim).to_owned())
+            .collect();
+        let choice = QueueChoice::new(&cache, &behind.store, siblings);
         warn_of_cache(assembly, name, store, writes_back);
-        assembly.built.insert(
-            name.to_owned(),
-            Arc::new(CachedComponent::new(assembly.runtime.space(Backend::Engine)?, cache)),
-        );
+        let mut component = CachedComponent::new(assembly.runtime.space(Backend::Engine)?, cache);
+        component.choice = Some(choice);
+        assembly.built.insert(name.to_owned(), Arc::new(component));
         let of_store = assembly
             .built
             .registered

@@ -11,6 +11,7 @@ mod outbox;
 pub(crate) use cached::CacheFactory;
 pub use cached::is_cache;
 pub use encryption::is_key_setting;
+pub(crate) use outbox::OutboxCipher;
 
 use super::{STATE_CAPABILITIES, StateComponent};
 use crate::{AnyStore, Encryption, KeyPrefix, Store};

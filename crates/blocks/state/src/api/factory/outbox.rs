@@ -157,10 +157,10 @@ fn cipher(
     Ok(Arc::new(OutboxCipher { keys: state.encryption.clone(), encrypts: encrypts == Some(true) }))
 }
 
-struct OutboxCipher {
-    keys: Encryption,
+pub(crate) struct OutboxCipher {
+    pub(crate) keys: Encryption,
     /// Without this, it still decrypts what other runtimes have stored.
-    encrypts: bool,
+    pub(crate) encrypts: bool,
 }
 
 impl Cipher for OutboxCipher {

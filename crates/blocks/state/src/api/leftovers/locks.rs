@@ -1,6 +1,7 @@
 //! Semantic locks that the app's sagas hold under the name of a store that it no longer has.
 
 use crate::{api::StateComponent, tables::MARKS};
+use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_server::{Components, Leftover, Waits, problems::stored_apps, storage_name};
 use outrigger_work::{Limit, Scan};
@@ -29,12 +30,12 @@ pub(super) async fn find(
             .rows()
             .await?;
         if marks.iter().any(|row| row.value.app == app) {
-            // Only a runtime that runs can bring those sagas to their end.
+            // Under another name, the keys would be unlocked. A mark does not say since when it is there.
             found.push(Leftover {
                 remedy: format!("call the store {name} again until those sagas have ended"),
                 name: name.to_owned(),
                 content: "locks of sagas",
-                waits: Waits::Patiently,
+                waits: Waits::Since(Wall(0)),
             });
         }
     }

@@ -1,5 +1,6 @@
 //! Finds the outbox events, pending writes and semantic locks of an app that none of its components serves.
 
+pub(crate) mod drain;
 mod events;
 mod locks;
 mod writes;

@@ -10,6 +10,7 @@ use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault};
 use outrigger_server::{Adopts, Components, Host, Leftover, Waits};
 use outrigger_work::{Limit, Row, Scan};
+use std::collections::BTreeMap;
 
 const CONTENT: &str = "pending writes";
 /// How many pending writes of a cache are looked at.
@@ -23,10 +24,12 @@ pub(super) async fn find(
     let snapshot = space.snapshot(Level::Linearizable).await?;
     let mut owners = Scan::new(&*snapshot, &WRITTEN, WRITTEN.range(&(host.storage_name(),)));
     let mut found = Vec::new();
+    let mut caches = BTreeMap::new();
+    for cache in components.of::<CachedComponent>().values() {
+        caches.insert(cache.queue(&*snapshot).await?, cache);
+    }
     while let Some(Row { key: owner, .. }) = owners.next().await? {
-        let cache =
-            components.of::<CachedComponent>().values().find(|it| it.settings().owner == owner);
-        found.extend(match cache {
+        found.extend(match caches.get(&owner) {
             Some(cache) => misdirected(cache, components).await?,
             None => without_cache(space, &*snapshot, owner).await?,
         });
@@ -42,13 +45,12 @@ pub(in crate::api) async fn misdirected(
     let snapshot = cache.space.snapshot(Level::Linearizable).await?;
     let settings = cache.settings();
     let (_, name) = &settings.owner;
-    let writes = sample(&*snapshot, &settings.owner).await?;
+    let writes = sample(&*snapshot, &cache.queue(&*snapshot).await?).await?;
     Ok(writes.iter().find(|write| !would_flush(settings, write, components)).map(|write| {
         Leftover {
             name: name.clone(),
             content: CONTENT,
             remedy: format!("let the cache name the store {} until they are flushed", write.store),
-
             waits: Waits::Since(Wall(write.at_ms)),
         }
     }))

@@ -240,13 +240,16 @@ impl StoreHosts {
             self.world.sleep(CHECK_INTERVAL).await;
             let can_serve = matches!(self.best_of(vec![host.to_owned()]).await, Ok((_, true)));
             failures = if can_serve { 0 } else { failures + 1 };
-            if failures >= 2
-                && matches!(self.best_of(self.addresses()).await, Ok((best, true)) if best != host)
-            {
+            if failures >= 2 && self.has_better_than(host).await {
                 return;
             }
         }
         std::future::pending().await
+    }
+
+    pub(super) async fn has_better_than(&self, host: &str) -> bool {
+        self.has_several()
+            && matches!(self.best_of(self.addresses()).await, Ok((best, true)) if best != host)
     }
 }
 

@@ -1,0 +1,106 @@
+//! [`Archive`]: the generations of one store's backups, in a bucket or a folder.
+
+use crate::{Client, Generation, Keys, generation::MANIFEST};
+use object_store::{ObjectStore, ObjectStoreExt};
+use outrigger_buckets::{OpenError, folder_of};
+use outrigger_kernel::Wall;
+use std::{fmt, io, sync::Arc};
+
+/// The object with the id of the store.
+const OWNER: &str = "ARCHIVE";
+
+/// The backups at one location. Methods that return [`io::Result`] block.
+#[derive(Clone)]
+pub struct Archive {
+    pub(crate) location: String,
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) client: Client,
+    pub(crate) keys: Arc<Keys>,
+    pub(crate) is_paced: bool,
+}
+
+impl Archive {
+    /// Whether `location` is a bucket, or a folder with an archive instead of a single backup.
+    #[must_use]
+    pub fn is_at(location: &str) -> bool {
+        folder_of(location).is_none_or(|folder| folder.join(OWNER).exists())
+    }
+
+    /// The archive at `location`. A missing folder is created.
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn open(location: &str, client: Client, keys: Keys) -> Result<Self, OpenError> {
+        let objects = client.buckets.create(location)?;
+        Ok(Self {
+            location: location.trim_end_matches('/').to_owned(),
+            objects,
+            client,
+            keys: Arc::new(keys),
+            is_paced: false,
+        })
+    }
+
+    /// The same with pauses in large uploads, which leave the processor to the runtime's own work.
+    #[must_use]
+    pub fn paced(self) -> Self {
+        Self { is_paced: true, ..self }
+    }
+
+    /// Where it is.
+    #[must_use]
+    pub fn location(&self) -> &str {
+        &self.location
+    }
+
+    /// Its client.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Begins a generation for the store `id`, which is at `revision`.
+    ///
+    /// # Errors
+    /// If the archive belongs to another store. An empty store that starts in place of a lost one would else outdate its backups.
+    pub fn begin(&self, id: u64, revision: u64, now: Wall) -> io::Result<Arc<Generation>> {
+        let own = format!("outrigger-archive 1 {id:016x}\n");
+        match self.client.get(&*self.objects, &OWNER.into())? {
+            Some(owner) if owner == own => {}
+            None if self.generations()?.is_empty()
+                && self.client.get(&*self.objects, &MANIFEST.into())?.is_none() =>
+            {
+                self.client.wait(self.objects.put(&OWNER.into(), own.into()))?;
+            }
+            _ => {
+                return Err(io::Error::other(
+                    "it has the backups of another store; restore that store, or choose another location",
+                ));
+            }
+        }
+        let name = format!("{revision:020}-{}-{:08x}", now.0, self.client.world.random() >> 32);
+        Ok(Generation::new(self.clone(), name, now))
+    }
+
+    /// Its generations, the newest first. One without a manifest is not complete.
+    ///
+    /// # Errors
+    /// If it cannot be listed.
+    pub fn generations(&self) -> io::Result<Vec<Arc<Generation>>> {
+        let mut folders = self.client.wait(self.objects.list_with_delimiter(None))?.common_prefixes;
+        folders.sort();
+        let generation = |name: &str| {
+            let [revision, began, _] = Vec::from_iter(name.split('-'))[..] else { return None };
+            let is_ours = format!("{:020}", revision.parse::<u64>().ok()?) == revision;
+            let began = Wall(began.parse().ok()?);
+            is_ours.then(|| Generation::new(self.clone(), name.to_owned(), began))
+        };
+        Ok(folders.iter().rev().filter_map(|it| generation(it.filename()?)).collect())
+    }
+}
+
+impl fmt::Debug for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Archive({})", self.location)
+    }
+}

@@ -1,0 +1,49 @@
+//! The rulings of an operator on sagas that a restore has [stopped](outrigger_workflow::restored).
+
+use crate::{SagasBlock, engine::stored_definition, facts::Facts, walk::decide};
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::Space;
+use outrigger_server::{
+    FromStore,
+    recovery::{Recovery, Ruling, RulingError, Unfinished},
+};
+use outrigger_workflow::{Workflows, restored};
+
+impl Recovery for SagasBlock {
+    fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
+        Box::pin(restored::unfinished(space, true, max))
+    }
+
+    fn rule<'a>(
+        &self,
+        space: &'a Space,
+        work: &'a Unfinished,
+        ruling: Ruling,
+    ) -> BoxFuture<'a, Result<(), RulingError>> {
+        Box::pin(async move {
+            let workflows = Workflows::new(space.clone(), &work.app);
+            let engine = workflows.sagas();
+            if ruling != Ruling::Undo {
+                return restored::rule(engine, &work.id, ruling).await;
+            }
+            cancel(space, engine, work).await?;
+            restored::rule(engine, &work.id, Ruling::Resume).await
+        })
+    }
+}
+
+async fn cancel(space: &Space, engine: &Workflows, work: &Unfinished) -> Result<(), RulingError> {
+    let instance = restored::stopped(engine, &work.id).await?;
+    let definition = stored_definition(space, &work.app, &instance.version).await?;
+    let definition = definition.ok_or(RulingError::Refused("its definition is not stored"))?;
+    let decision = decide(&definition, &Facts::of(&engine.history(&work.id).await?));
+    if decision.is_past_pivot || decision.is_pivot_open {
+        return Err(RulingError::Refused(
+            "it has reached its pivot, so it only goes forward: resume or complete it",
+        ));
+    }
+    if !decision.is_compensating {
+        engine.command(&work.id, "cancel", "\"\"".to_owned()).await?;
+    }
+    Ok(())
+}

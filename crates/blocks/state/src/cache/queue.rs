@@ -1,0 +1,118 @@
+//! Which queue of pending writes a cache uses. A new cache goes on with the queue of one that had the same store and that the files no
+//! longer have. So a rename leaves no write behind, and the flushes of runtimes with the old name replace no newer write.
+
+use super::{CacheSettings, write_back::location_hash};
+use crate::{
+    AnyStore,
+    tables::{CACHE_QUEUES, CacheQueue, FLUSHED, PENDING, WRITTEN},
+};
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::{Direction, Level, Snapshot, Space, StoreFault, TransactError, Tx};
+use outrigger_work::{Row, Scan};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An app, and the name of a queue.
+pub(crate) type Owner = (String, String);
+
+/// What the choice of a cache's queue depends on.
+#[derive(Clone, Debug)]
+pub(crate) struct QueueChoice {
+    /// The app, the cache and its store.
+    key: (String, String, String),
+    place: Option<u64>,
+    /// The other caches in the files.
+    siblings: Vec<String>,
+}
+
+impl QueueChoice {
+    pub(crate) fn new(settings: &CacheSettings, store: &AnyStore, siblings: Vec<String>) -> Self {
+        let (app, name) = settings.owner.clone();
+        Self { key: (app, name, settings.store.clone()), place: location_hash(store), siblings }
+    }
+
+    /// The queue that the cache has, or would get.
+    pub(crate) async fn peek(&self, snapshot: &dyn Snapshot) -> Result<Owner, StoreFault> {
+        Ok((self.key.0.clone(), self.choose(snapshot).await?))
+    }
+
+    /// The same, and stores it, so that all runtimes agree for good.
+    pub(super) async fn settle(&self, space: &Space) -> Result<Owner, StoreFault> {
+        let (app, name) = self.peek(&*space.snapshot(Level::Linearizable).await?).await?;
+        let chosen = &CacheQueue { name, place: self.place };
+        let store = |tx: Tx| async move {
+            if let Some((first, _)) = tx.get(&CACHE_QUEUES, &self.key).await? {
+                return Ok(first.name);
+            }
+            tx.put(&CACHE_QUEUES, &self.key, chosen, None);
+            tx.making_room();
+            Ok::<_, TransactError<StoreFault>>(chosen.name.clone())
+        };
+        let stored = space.transact(Deadline::after(&**space.world(), TIMEOUT), store).await;
+        Ok((app, stored.map_err(TransactError::into_error)?.0))
+    }
+
+    fn has_store(&self, name: &str, place: Option<u64>) -> bool {
+        name == self.key.2 || place.is_some() && place == self.place
+    }
+
+    async fn choose(&self, snapshot: &dyn Snapshot) -> Result<String, StoreFault> {
+        let (app, own, store) = &self.key;
+        let known =
+            Scan::new(snapshot, &CACHE_QUEUES, CACHE_QUEUES.range(&(app.clone(),))).rows().await?;
+        let (same, other): (Vec<_>, Vec<_>) =
+            known.iter().partition(|it| self.has_store(&it.key.2, it.value.place));
+        if let Some(row) =
+            same.iter().filter(|it| it.key.1 == *own).max_by_key(|it| it.key == self.key)
+        {
+            return Ok(row.value.name.clone());
+        }
+        // A cache of another store may have inherited the queue of this name.
+        let is_taken = |queue: &str| {
+            other.iter().any(|it| it.value.name == queue && self.siblings.contains(&it.key.1))
+        };
+        let mut used = Scan::new(snapshot, &WRITTEN, WRITTEN.range(&(app.clone(),))).rows().await?;
+        used.retain(|it| !is_taken(&it.key.1) && !self.siblings.contains(&it.key.1));
+        if used.iter().any(|it| it.key.1 == *own) {
+            return Ok(own.clone());
+        }
+        used.sort_by_key(|it| it.revision);
+        for Row { key: queue, .. } in used.iter().rev() {
+            if self.has_store_of(snapshot, queue).await? {
+                return Ok(queue.1.clone());
+            }
+        }
+        // A predecessor may have no write to show yet.
+        let is_free = |queue: &str| other.iter().all(|it| it.value.name != queue);
+        let predecessor = same
+            .iter()
+            .filter(|it| !self.siblings.contains(&it.key.1) && is_free(&it.value.name))
+            .max_by_key(|it| it.revision);
+        Ok(match predecessor {
+            Some(row) => row.value.name.clone(),
+            None if is_taken(own) => format!("{own}@{store}"),
+            None => own.clone(),
+        })
+    }
+
+    /// Whether the latest writes of `queue` are known to be for this cache's store.
+    async fn has_store_of(
+        &self,
+        snapshot: &dyn Snapshot,
+        queue: &Owner,
+    ) -> Result<bool, StoreFault> {
+        if let Some(first) =
+            snapshot.scan(&PENDING.range(queue), 1, Direction::Forward).await?.entries.pop()
+        {
+            let write = PENDING.decode(first.value.bytes)?;
+            return Ok(self.has_store(&write.store, write.place));
+        }
+        let flushed = snapshot
+            .get(&FLUSHED.key(queue))
+            .await?
+            .map(|it| FLUSHED.decode(it.bytes))
+            .transpose()?;
+        Ok(flushed.is_some_and(|it| self.has_store(&it.store, None)))
+    }
+}

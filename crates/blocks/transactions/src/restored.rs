@@ -1,0 +1,150 @@
+//! Transactions after a restore. Presumed abort no longer holds: one that was undecided, or that has no record, may have been committed
+//! since the backup. So both wait for an operator.
+
+use crate::{
+    TransactionsBlock,
+    coordinator::TIMEOUT,
+    tables::{Decision, IDENTITIES, Identity, TIMERS, TRANSACTIONS, Timer, Transaction},
+};
+use outrigger_kernel::{BoxFuture, Deadline, Wall};
+use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
+use outrigger_server::{
+    FromStore,
+    recovery::{Recovery, Ruling, RulingError, Unfinished},
+};
+use outrigger_work::{LEASE, Limit, Row, Scan, rewrite};
+
+/// The timer of a transaction that waits for an operator: the end of the year 9999.
+const NEVER_MS: u64 = 253_402_300_799_000;
+/// The kind and the id that stand for all transactions of an app that began after the backup.
+const LOST: &str = "lost-transactions";
+
+impl Transaction {
+    pub(crate) fn waits_for_operator(&self) -> bool {
+        self.due_ms == NEVER_MS
+    }
+
+    fn write_with_timer(mut self, tx: &Tx, app: &str, due_ms: u64) {
+        tx.delete(&TIMERS, &(app.to_owned(), self.due_ms, self.id.clone()));
+        self.due_ms = due_ms;
+        tx.put(&TIMERS, &(app.to_owned(), due_ms, self.id.clone()), &Timer {}, None);
+        tx.put(&TRANSACTIONS, &(app.to_owned(), self.id.clone()), &self, None);
+    }
+}
+
+/// Has the transactions taken over whose timers are further than their longest pause after `latest`.
+pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
+    let is_late = |it: &Transaction| {
+        !it.waits_for_operator() && Wall(it.due_ms).since(latest) > crate::coordinator::PAUSES.1
+    };
+    rewrite(space, &TRANSACTIONS, is_late, |tx, (app, _), it| {
+        it.write_with_timer(tx, app, space.now().plus(LEASE).0)
+    })
+    .await
+}
+
+async fn rule(
+    tx: Tx,
+    work: &Unfinished,
+    ruling: Ruling,
+    now: Wall,
+) -> Result<(), TransactError<RulingError>> {
+    let refused = |why| Err(TransactError::Refused(RulingError::Refused(why)));
+    if work.kind == LOST {
+        if ruling != Ruling::Undo {
+            return refused(
+                "the store has no record of them: settle the participants that are prepared, and then undo this entry",
+            );
+        }
+        let app = (work.app.clone(),);
+        if let Some((identity, _)) = tx.get(&IDENTITIES, &app).await? {
+            tx.put(&IDENTITIES, &app, &Identity { lost_after_ms: None, ..identity }, None);
+        }
+        return Ok(());
+    }
+    let found = tx.get(&TRANSACTIONS, &(work.app.clone(), work.id.clone())).await?;
+    let (mut record, _) = found
+        .filter(|(it, _)| it.waits_for_operator())
+        .ok_or(TransactError::Refused(RulingError::NotWaiting))?;
+    match ruling {
+        Ruling::Resume => {
+            return refused(
+                "its request is lost: complete it if any participant has committed, else undo it",
+            );
+        }
+        Ruling::Complete => record.set_decision(Decision::Commit),
+        Ruling::Undo => {
+            record.set_decision(Decision::Abort);
+            "an operator has undone it after a restore".clone_into(&mut record.reason);
+        }
+    }
+    record.write_with_timer(&tx, &work.app, now.0);
+    Ok(())
+}
+
+impl Recovery for TransactionsBlock {
+    fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
+        Box::pin(async {
+            let is_undecided = |it: &Transaction| it.decision() == Decision::Undecided;
+            rewrite(space, &TRANSACTIONS, is_undecided, |tx, (app, _), it| {
+                it.write_with_timer(tx, app, NEVER_MS)
+            })
+            .await?;
+            let lost_after_ms = Some(space.now().0);
+            let note_loss = |tx: &Tx, app: &(String,), identity| {
+                tx.put(&IDENTITIES, app, &Identity { lost_after_ms, ..identity }, None)
+            };
+            rewrite(space, &IDENTITIES, |it| it.lost_after_ms.is_none(), note_loss).await.map(drop)
+        })
+    }
+
+    fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
+        Box::pin(async move {
+            let snapshot = space.snapshot(Level::Linearizable).await?;
+            let mut found = Vec::new();
+            for Row { key: (app,), value: identity, .. } in
+                Scan::new(&*snapshot, &IDENTITIES, IDENTITIES.range(&())).rows().await?
+            {
+                let waiting = TIMERS.range(&(app.clone(), NEVER_MS));
+                let timers = Scan::new(&*snapshot, &TIMERS, waiting)
+                    .limit(Limit { rows: max, ..Limit::NONE })
+                    .rows()
+                    .await?;
+                for Row { key: (.., id), .. } in timers {
+                    let Some(value) = snapshot.get(&TRANSACTIONS.key(&(app.clone(), id))).await?
+                    else {
+                        continue;
+                    };
+                    let record = TRANSACTIONS.decode(value.bytes)?;
+                    let names = Vec::from_iter(record.parties.iter().map(|it| &*it.name)).join(",");
+                    found.push(Unfinished::new(
+                        "transaction",
+                        &app,
+                        &record.id,
+                        names,
+                        Wall(record.began_ms),
+                    ));
+                }
+                found.extend(
+                    identity
+                        .lost_after_ms
+                        .map(|ms| Unfinished::new(LOST, &app, LOST, String::new(), Wall(ms))),
+                );
+            }
+            Ok(found)
+        })
+    }
+
+    fn rule<'a>(
+        &self,
+        space: &'a Space,
+        work: &'a Unfinished,
+        ruling: Ruling,
+    ) -> BoxFuture<'a, Result<(), RulingError>> {
+        Box::pin(async move {
+            let deadline = Deadline::after(&**space.world(), TIMEOUT);
+            let ruled = space.transact(deadline, |tx| rule(tx, work, ruling, space.now())).await;
+            ruled.map(drop).map_err(TransactError::into_error)
+        })
+    }
+}

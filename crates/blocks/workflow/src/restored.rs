@@ -1,0 +1,199 @@
+//! Instances that were running when a backup was taken. A restore suspends them with a tag, and their time stands still until they are
+//! resumed. Otherwise their timeouts would undo what may have succeeded since.
+
+use crate::{
+    WorkflowBlock, WorkflowError, Workflows,
+    read::{current_record, record},
+    sagas::owner_of,
+    tables::{BY_STATUS, INSTANCES, Instance, Keys, Message, PURGE_TIMER, listed},
+    turn::{Turn, unnumbered_event},
+};
+use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_keyspace::{Level, Space, StoreFault, Tx};
+use outrigger_proto::workflows::{
+    ExecutionResumedEvent, OrchestrationStatus, history_event::EventType,
+};
+use outrigger_server::{
+    FromStore,
+    problems::stored_apps,
+    recovery::{Recovery, Ruling, RulingError, Unfinished},
+};
+use outrigger_work::{Scan, rewrite};
+
+/// The tag. Its value is the time at which the instance's clock has stopped, in microseconds.
+const STOPPED_AT: &str = "outrigger.restored";
+/// The reason of a resumption that moves the timers, before the number of microseconds.
+const MOVED_BY: &str = "its timers are moved by microseconds: ";
+/// The output of a termination by which an operator completes a stopped instance.
+pub(crate) const COMPLETED: &str = "\"completed by an operator after a restore\"";
+/// A timer from the year 9000 on stands for never.
+const NEVER_US: u64 = 221_845_392_000_000_000;
+
+/// By how many microseconds a resumption has moved the timers of its instance, if it has.
+#[must_use]
+pub fn moved_by(resumption: &ExecutionResumedEvent) -> Option<i64> {
+    resumption.input.as_ref()?.strip_prefix(MOVED_BY)?.parse().ok()
+}
+
+/// A time of that instance afterwards.
+#[must_use]
+pub fn moved(time_us: u64, by_us: i64) -> u64 {
+    if time_us >= NEVER_US { time_us } else { time_us.saturating_add_signed(by_us) }
+}
+
+impl Instance {
+    /// Whether it waits for an operator after a restore.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_suspended && self.tags.contains_key(STOPPED_AT) && !self.has_ended()
+    }
+
+    fn stop_clock(&mut self, tx: &Tx, keys: &Keys, at_us: u64) {
+        let before = self.indexed();
+        self.is_suspended = true;
+        self.tags.insert(STOPPED_AT.to_owned(), at_us.to_string());
+        tx.put(&INSTANCES, &keys.pair(), self, None);
+        keys.index_writes(Some(before), Some(self.indexed()))
+            .into_iter()
+            .for_each(|write| tx.write(write));
+    }
+}
+
+impl Turn {
+    /// If this turn resumes a stopped instance, gives its timers the time that they had left.
+    pub(crate) fn restart_clock(mut self, now_us: u64) -> Self {
+        let stopped_at = self.record.tags.remove(STOPPED_AT).and_then(|it| it.parse().ok());
+        let event = self.events.last_mut().and_then(|it| it.event_type.as_mut());
+        if let (Some(stopped_us), Some(EventType::ExecutionResumed(resumption))) =
+            (stopped_at, event)
+        {
+            let by_us = now_us.cast_signed().saturating_sub_unsigned(stopped_us);
+            resumption.input = Some(format!("{MOVED_BY}{by_us}"));
+            for timer in self.record.timers.iter_mut().filter(|it| it.number < PURGE_TIMER) {
+                self.cleared.push(*timer);
+                timer.due_us = moved(timer.due_us, by_us);
+                self.timers.push(*timer);
+            }
+        }
+        self
+    }
+}
+
+/// The stopped sagas, or else the stopped workflows in code; `max` at most for each app.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn unfinished(
+    space: &Space,
+    of_sagas: bool,
+    max: usize,
+) -> Result<Vec<Unfinished>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let kind = if of_sagas { "saga" } else { "workflow" };
+    let suspended = listed(OrchestrationStatus::Suspended).unwrap_or_default();
+    let mut found = Vec::new();
+    for name in stored_apps(&*snapshot, &BY_STATUS, |key| key.0).await? {
+        let app = owner_of(&name);
+        if (app != name) != of_sagas {
+            continue;
+        }
+        let mut rows =
+            Scan::new(&*snapshot, &BY_STATUS, BY_STATUS.range(&(name.clone(), suspended)));
+        let before = found.len();
+        while found.len() - before < max
+            && let Some(row) = rows.next().await?
+        {
+            let (.., id) = &row.key;
+            let stopped = current_record(&*snapshot, &Keys::new(&name, id))
+                .await?
+                .filter(Instance::is_stopped);
+            found
+                .extend(stopped.map(|it| {
+                    Unfinished::new(kind, app, id, it.name, Wall(it.created_us / 1_000))
+                }));
+        }
+    }
+    Ok(found)
+}
+
+/// Applies a ruling to the stopped instance `id` of `engine`.
+///
+/// # Errors
+/// See [`RulingError`].
+pub async fn rule(engine: &Workflows, id: &str, ruling: Ruling) -> Result<(), RulingError> {
+    stopped(engine, id).await?;
+    match ruling {
+        Ruling::Resume => Ok(engine.resume(id, None).await?),
+        Ruling::Complete => Ok(engine.terminate(id, Some(COMPLETED.to_owned()), false).await?),
+        Ruling::Undo => Err(RulingError::Refused(
+            "only its own code can undo a workflow: resume or complete it, or use `outrigger workflow terminate`",
+        )),
+    }
+}
+
+/// The record of the instance `id`.
+///
+/// # Errors
+/// If it is not stopped.
+pub async fn stopped(engine: &Workflows, id: &str) -> Result<Instance, RulingError> {
+    record(&engine.0.space, engine.app(), id)
+        .await?
+        .filter(Instance::is_stopped)
+        .ok_or(RulingError::NotWaiting)
+}
+
+impl From<WorkflowError> for RulingError {
+    fn from(error: WorkflowError) -> Self {
+        match error {
+            WorkflowError::Store(fault) => fault.into(),
+            _ => Self::NotWaiting,
+        }
+    }
+}
+
+/// An instance that is suspended already waits for an operator anyway.
+fn is_running(instance: &Instance) -> bool {
+    !instance.has_ended() && !instance.is_suspended
+}
+
+/// Moves the timers of the instances that have last changed after `latest`, as if that had been now.
+pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
+    let repair = |tx: &Tx, (app, id): &(String, String), mut instance: Instance| {
+        let keys = Keys::new(app, id);
+        instance.stop_clock(tx, &keys, instance.updated_us);
+        let resumption = unnumbered_event(
+            space.now().0 * 1_000,
+            EventType::ExecutionResumed(Default::default()),
+        );
+        let message = keys.enqueue_writes(&Message::new(&resumption, &instance.run));
+        message.into_iter().chain([keys.notice_write()]).for_each(|write| tx.write(write));
+    };
+    rewrite(space, &INSTANCES, |it| is_running(it) && it.updated_us / 1_000 > latest.0, repair)
+        .await
+}
+
+impl Recovery for WorkflowBlock {
+    /// This includes sagas.
+    fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
+        let stop = |tx: &Tx, (app, id): &(String, String), mut instance: Instance| {
+            // Its last change is later if the store's time has been set back.
+            let at_us = instance.updated_us.max(space.now().0 * 1_000);
+            instance.stop_clock(tx, &Keys::new(app, id), at_us);
+        };
+        Box::pin(async move { rewrite(space, &INSTANCES, is_running, stop).await.map(drop) })
+    }
+
+    fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
+        Box::pin(unfinished(space, false, max))
+    }
+
+    fn rule<'a>(
+        &self,
+        space: &'a Space,
+        work: &'a Unfinished,
+        ruling: Ruling,
+    ) -> BoxFuture<'a, Result<(), RulingError>> {
+        Box::pin(
+            async move { rule(&Workflows::new(space.clone(), &work.app), &work.id, ruling).await },
+        )
+    }
+}

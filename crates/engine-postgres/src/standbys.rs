@@ -1,0 +1,32 @@
+//! Whether another runtime is ready to hold the database. The table `outrigger_standby` has the time at which one last said so.
+
+use crate::{Connect, OpenError, connection, schema};
+use outrigger_kernel::World;
+
+const CREATE: &str =
+    "CREATE TABLE IF NOT EXISTS outrigger_standby (id int PRIMARY KEY, seen timestamptz NOT NULL)";
+const ANNOUNCE: &str = "BEGIN; SET LOCAL synchronous_commit = off;
+INSERT INTO outrigger_standby VALUES (1, now()) ON CONFLICT (id) DO UPDATE SET seen = excluded.seen; COMMIT";
+const IS_RECENT: &str = "SELECT FROM outrigger_standby WHERE seen > now() - interval '12 seconds'";
+
+/// Says that this runtime is ready. Call it every five seconds.
+///
+/// # Errors
+/// When the database cannot be written.
+pub async fn announce_standby(connect: &Connect, world: &dyn World) -> Result<(), OpenError> {
+    let client = connection::open(connect, world).await?;
+    if !schema::has_table(&client, "outrigger_standby").await? {
+        client.batch_execute(CREATE).await?;
+    }
+    Ok(client.batch_execute(ANNOUNCE).await?)
+}
+
+/// Whether any runtime is.
+///
+/// # Errors
+/// When the database cannot be read.
+pub async fn has_standby(connect: &Connect, world: &dyn World) -> Result<bool, OpenError> {
+    let client = connection::open(connect, world).await?;
+    Ok(schema::has_table(&client, "outrigger_standby").await?
+        && client.query_typed_opt(IS_RECENT, &[]).await?.is_some())
+}

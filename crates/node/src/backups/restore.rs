@@ -1,0 +1,199 @@
+//! A restore: the store is built in a folder of its own, and the blocks prepare it there. So no runtime ever finds it unprepared.
+
+use super::{Error, backup_in, blocking};
+use crate::BLOCKS;
+use outrigger_backups::{
+    Archive, Client,
+    payloads::{self, Missing, Payloads},
+    tables::{self, RESTORE, STATUS},
+};
+use outrigger_coordination::repair_group_times;
+use outrigger_engine_local::{Backup, BackupError, Goal, Local, Options, Restored, Verified};
+use outrigger_events::stored_blobs;
+use outrigger_kernel::{Retimed, Wall, World};
+use outrigger_keyspace::{Committed, Space, StoreFault};
+use outrigger_server::Block;
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+/// The file by which a folder has a store.
+const FORMAT_FILE: &str = "FORMAT";
+/// A time that is further ahead of the store's comes from a wrong clock.
+const AHEAD_MAX: Duration = Duration::from_secs(60);
+
+/// What is restored or verified.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// The folder of a single backup.
+    Folder(PathBuf),
+    /// An archive.
+    Archive(Archive),
+}
+
+/// How a store is restored.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RestoreOptions {
+    /// Whether nothing has happened since the backup, so that the work in progress goes on by itself.
+    pub resumes: bool,
+    /// Whether all outgoing work is held.
+    pub holds: bool,
+    /// Whether the store's time is set back to that of this machine.
+    pub rewinds: bool,
+    /// Where the payloads of claim checks go, if not where they were.
+    pub payloads_to: Option<String>,
+}
+
+/// A store that is restored and prepared.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Staged {
+    /// What it has.
+    pub restored: Restored,
+    /// How much waits for an operator.
+    pub unfinished: usize,
+    /// The payloads that could not be put back.
+    pub missing: Option<Missing>,
+    /// Its folder.
+    pub folder: PathBuf,
+}
+
+impl Source {
+    /// The backup that comes closest to `goal`. Generations overlap, so the newest one need not be that.
+    fn choose(&self, goal: Goal) -> Result<Backup, Error> {
+        let archive = match self {
+            Self::Folder(folder) => return Ok(Backup::open(folder)?),
+            Self::Archive(archive) => archive,
+        };
+        let mut best = None::<(Committed, Backup)>;
+        let mut refusal = None;
+        for backup in archive.generations()?.iter().map(backup_in) {
+            match backup.reach(goal) {
+                Ok(last) if best.as_ref().is_none_or(|(best, _)| best.revision < last.revision) => {
+                    best = Some((last, backup))
+                }
+                Ok(_) | Err(BackupError::Absent { .. }) => {}
+                // To pass over a newer generation would silently restore less than was asked for.
+                Err(BackupError::Damaged { .. }) if best.is_some() || goal != Goal::Latest => {}
+                Err(error @ BackupError::NotHeld { .. }) => refusal = Some(error),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let none =
+            || refusal.unwrap_or_else(|| BackupError::Absent { path: archive.location().into() });
+        Ok(best.ok_or_else(none)?.1)
+    }
+
+    /// Reads all that a restore to the latest commit would, and returns what that is, with the number of payloads.
+    ///
+    /// # Errors
+    /// The first damage.
+    pub async fn verify(self) -> Result<(Verified, usize), Error> {
+        blocking(move || {
+            let backup = self.choose(Goal::Latest)?;
+            Ok((backup.verify()?, payloads::verify(backup.disk())?))
+        })
+        .await
+    }
+
+    /// Restores it into the absent `folder`.
+    ///
+    /// # Errors
+    /// See [`Error`]. The folder must be deleted then.
+    pub async fn stage(
+        self,
+        goal: Goal,
+        options: RestoreOptions,
+        folder: PathBuf,
+        client: Client,
+    ) -> Result<Staged, Error> {
+        let world = Arc::clone(client.world());
+        let latest = options.rewinds.then(|| world.wall());
+        let target = folder.clone();
+        let unpack = move || {
+            let backup = self.choose(goal)?;
+            Ok((backup.restore(&target, goal, latest, &*world)?, backup))
+        };
+        let (restored, backup) = blocking(unpack).await?;
+        let mut staged = Staged { restored, unfinished: 0, missing: None, folder };
+        let local = staged.open(client.world())?;
+        let space = Space::new(local.clone(), Arc::clone(client.world()));
+        let prepared = staged.prepare(&space, &options).await;
+        local.close().await;
+        let mut wanted = prepared?;
+        if let Some(location) = &options.payloads_to {
+            wanted.values_mut().for_each(|it| it.clone_from(location));
+        }
+        staged.missing = blocking(move || {
+            payloads::restore(&client, &wanted, backup.disk()).map_err(Error::Payloads)
+        })
+        .await?;
+        Ok(staged)
+    }
+}
+
+impl Staged {
+    /// Opens it without a wall clock, so that its time goes on from the backup, whatever the clock of this machine says.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn open(&self, world: &Arc<dyn World>) -> Result<Arc<Local>, BackupError> {
+        Ok(Local::open(&self.folder, Retimed::new(Arc::clone(world), Wall(0)), Options::default())?)
+    }
+
+    async fn prepare(
+        &mut self,
+        space: &Space,
+        options: &RestoreOptions,
+    ) -> Result<Payloads, StoreFault> {
+        for recovery in BLOCKS.iter().filter_map(Block::recovery) {
+            if !options.resumes {
+                recovery.suspend(space).await?;
+            }
+            self.unfinished += recovery.unfinished(space, usize::MAX).await?.len();
+        }
+        if options.rewinds {
+            repair_times(space).await?;
+        }
+        tables::update(space, &RESTORE, |it| it.is_held = options.holds).await?;
+        let without_schedule = |status: &mut tables::Status| {
+            status.attempt_ms = 0;
+            status.good_ms = space.now().0;
+        };
+        tables::update(space, &STATUS, without_schedule).await?;
+        stored_blobs(space).await
+    }
+
+    /// Moves it into the data folder `to`, on the same file system.
+    ///
+    /// # Errors
+    /// If a file cannot be moved.
+    pub fn move_into(&self, to: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(&self.folder)?.collect::<io::Result<Vec<_>>>()? {
+            if entry.file_name() != FORMAT_FILE {
+                fs::rename(entry.path(), to.join(entry.file_name()))?;
+            }
+        }
+        File::open(to)?.sync_all()?;
+        fs::rename(self.folder.join(FORMAT_FILE), to.join(FORMAT_FILE))?;
+        File::open(to)?.sync_all()
+    }
+}
+
+/// Sets the timers again that a clock has set which was ahead of the store's time. Returns their number.
+///
+/// # Errors
+/// When the store fails.
+pub async fn repair_times(space: &Space) -> Result<u64, StoreFault> {
+    repair_group_times(space).await?;
+    let mut count = 0;
+    for block in BLOCKS.iter() {
+        count += block.repair_times(space, space.now().plus(AHEAD_MAX)).await?;
+    }
+    Ok(count)
+}

@@ -1,0 +1,226 @@
+//! Scheduled backups. Of the runtimes that have a schedule, the owner of one slot takes them.
+//!
+//! It begins a generation of its own, and adds the new commits at each interval. While it writes the full backup of the next generation,
+//! it goes on adding to the last one.
+
+use super::{
+    Error, backup_in, blocking,
+    take::{self, Engine, PIN_LIFETIME},
+};
+use crate::{Engines, Node, settings::backups::BackupSettings};
+use outrigger_backups::{
+    Archive, Client, Generation, Keys,
+    tables::{self, STATUS, Status},
+};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_engine_local::{BackupError, Goal};
+use outrigger_kernel::{Deadline, Wall};
+use outrigger_keyspace::Space;
+use outrigger_work::{LEASE, Slot, Slots, pins};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::{Notify, watch};
+
+/// A restore reads each increment with requests of its own.
+const INCREMENTS_MAX: u32 = 10_000;
+/// The longest pause after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// So many generations outlast any retention, and so a clock that is far ahead.
+const GENERATIONS_MIN: usize = 2;
+
+pub(crate) struct Schedule {
+    settings: BackupSettings,
+    archive: Archive,
+    space: Space,
+    engines: Arc<Engines>,
+    /// The slot, since this runtime has last had it.
+    slot: watch::Sender<Option<Slot>>,
+    /// The generation that gets increments.
+    current: watch::Sender<Option<Arc<Generation>>>,
+    /// Tells this runtime to let another one try.
+    has_failed: Notify,
+}
+
+impl Schedule {
+    /// Starts the schedule of `node`, if it has one.
+    pub(crate) fn start(node: &Node) -> Result<(), Failure> {
+        let Some(settings) = node.settings.backups.clone() else { return Ok(()) };
+        let Some(space) = node.engines.durable()? else { return Ok(()) };
+        let unusable =
+            |flag| Failure::new("OUTR-0031", Exit::Usage, "backups cannot be scheduled").at(flag);
+        let keys = Keys::to_recipients(&settings.recipients)
+            .map_err(|error| unusable("--backup-recipient").why(error))?;
+        let client =
+            Client::new(node.environment.pairs(), Arc::clone(&node.world), node.closing.clone());
+        let archive = Archive::open(&settings.location, client, keys)
+            .map_err(|error| unusable("--backup-to").why(error))?;
+        let schedule = Self {
+            settings,
+            archive: archive.paced(),
+            space,
+            engines: Arc::clone(&node.engines),
+            slot: watch::Sender::default(),
+            current: watch::Sender::default(),
+            has_failed: Notify::new(),
+        };
+        node.spawn_until_closed("backups", async move {
+            tokio::join!(
+                schedule.take_part(),
+                schedule.take_full_backups(),
+                schedule.take_increments()
+            );
+        });
+        Ok(())
+    }
+
+    /// The slot only says whose turn it is. A backup that is in progress outlasts its loss, as in an election.
+    async fn take_part(&self) {
+        let slots = Slots::new(&self.space, "backups", "backups", 1);
+        let own = |slot: Slot| {
+            self.slot.send_replace(Some(slot.clone()));
+            slot.draining.cancelled_owned()
+        };
+        loop {
+            // Only a process that holds the store has its commits. Another one takes full backups if nobody else takes any.
+            while self.engines.shared().is_some_and(|it| !it.holds()) {
+                self.space.world().sleep(LEASE).await;
+                if slots.member_count().await == 0 {
+                    break;
+                }
+            }
+            Box::pin(slots.run(self.has_failed.notified(), own)).await;
+            self.space.world().sleep(LEASE).await;
+        }
+    }
+
+    fn owns(slot: &Option<Slot>) -> bool {
+        slot.as_ref().is_some_and(|it| !it.draining.is_cancelled())
+    }
+
+    async fn take_full_backups(&self) {
+        let BackupSettings { interval, full_interval, .. } = self.settings;
+        let world = &**self.space.world();
+        let mut current = self.current.subscribe();
+        loop {
+            drop(self.slot.subscribe().wait_for(Self::owns).await);
+            let next = world.sleep(full_interval.min(interval * INCREMENTS_MAX).max(interval));
+            self.record(|_| ()).await;
+            if let Err(error) = self.replace_generation().await {
+                self.record_failure(&error).await;
+                world.sleep(interval.min(RETRY_PAUSE)).await;
+                continue;
+            }
+            let archive = self.archive.clone();
+            let cutoff = world.wall().minus(self.settings.retention);
+            if let Err(error) = blocking(move || prune(&archive, cutoff)).await {
+                tracing::warn!(%error, "old backups could not be deleted");
+            }
+            tokio::select! {
+                () = next => {}
+                _ = current.wait_for(Option::is_none) => {}
+            }
+        }
+    }
+
+    async fn replace_generation(&self) -> Result<(), Error> {
+        let generation = take::begin(&self.space, &self.archive).await?;
+        pins::set(&self.space, "full backup", 0, PIN_LIFETIME).await?;
+        let updated = self.update(&generation).await;
+        if updated.is_ok() {
+            tracing::info!(%generation, "a full backup is written");
+            self.current.send_replace(Some(generation));
+        }
+        pins::remove(&self.space, "full backup").await;
+        updated
+    }
+
+    async fn take_increments(&self) {
+        let world = &**self.space.world();
+        let mut due = Deadline::after(world, self.settings.interval);
+        loop {
+            world.sleep(due.remaining(world.mono())).await;
+            drop(self.current.subscribe().wait_for(Option::is_some).await);
+            drop(self.slot.subscribe().wait_for(Self::owns).await);
+            due = Deadline::after(world, self.settings.interval);
+            let Some(generation) = self.current.borrow().clone() else { continue };
+            let Err(error) = self.update(&generation).await else { continue };
+            self.record_failure(&error).await;
+            due = due.earliest(Deadline::after(world, RETRY_PAUSE));
+            let is_outage = matches!(
+                error,
+                Error::Store(_) | Error::Backup(BackupError::Io { .. } | BackupError::Read(_))
+            );
+            if !is_outage || generation.has_write_in_doubt() {
+                self.current.send_if_modified(|current| {
+                    current.take_if(|it| Arc::ptr_eq(it, &generation)).is_some()
+                });
+            }
+        }
+    }
+
+    async fn update(&self, generation: &Arc<Generation>) -> Result<(), Error> {
+        let engine = self
+            .engines
+            .held()
+            .local
+            .upgrade()
+            .map_or_else(|| Engine::Other(self.space.engine().clone()), Engine::Local);
+        let taken =
+            take::update(&self.space, engine, backup_in(generation), self.archive.client()).await?;
+        // If this fails, more stays pinned than has to.
+        drop(
+            pins::set(
+                &self.space,
+                "increments",
+                taken.revision,
+                self.settings.interval + PIN_LIFETIME,
+            )
+            .await,
+        );
+        let record = |status: &mut Status| {
+            taken.record(status);
+            status.failure = taken.missing.as_ref().map(ToString::to_string).unwrap_or_default();
+        };
+        self.record(record).await;
+        Ok(())
+    }
+
+    async fn record_failure(&self, error: &Error) {
+        let failure = format!("{}: {error}", self.settings.location);
+        tracing::error!(error = failure, "a backup has failed");
+        self.record(|status| status.failure.clone_from(&failure)).await;
+        if !matches!(error, Error::Store(_)) {
+            self.has_failed.notify_waiters();
+        }
+    }
+
+    async fn record(&self, change: impl Fn(&mut Status)) {
+        let attempt = |status: &mut Status| {
+            status.interval_ms = Wall(0).plus(self.settings.interval).0;
+            status.attempt_ms = self.space.now().0;
+            change(status);
+        };
+        // An outage of the store is reported by itself, and the age of the backup keeps growing.
+        drop(tables::update(&self.space, &STATUS, attempt).await);
+    }
+}
+
+/// Deletes the generations that end before `cutoff`.
+fn prune(archive: &Archive, cutoff: Wall) -> Result<(), Error> {
+    let mut kept = 0;
+    for generation in archive.generations()? {
+        if kept >= GENERATIONS_MIN && generation.began() >= cutoff {
+            continue;
+        }
+        match backup_in(&generation).reach(Goal::Latest) {
+            Ok(last) if kept < GENERATIONS_MIN || last.time >= cutoff => kept += 1,
+            // It may still be being written.
+            Err(BackupError::Absent { .. } | BackupError::Damaged { .. })
+                if generation.began().plus(PIN_LIFETIME) >= cutoff => {}
+            Ok(_) | Err(BackupError::Absent { .. } | BackupError::Damaged { .. }) => {
+                generation.delete()?
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! One backup: the store, and then the payloads that its events refer to. A pin keeps those from being deleted in between.
+
+use super::{Error, backup_in, blocking};
+use outrigger_backups::{
+    Archive, Client, Generation,
+    payloads::{self, Missing},
+    tables::{self, STATUS},
+};
+use outrigger_engine_local::{Backup, Local};
+use outrigger_events::stored_blobs;
+use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_keyspace::{KeySpace, Space, StoreFault};
+use outrigger_work::pins;
+use std::{path::Path, sync::Arc, time::Duration};
+use tokio::runtime::Handle;
+
+/// How long a pin lasts if its process is killed.
+pub(super) const PIN_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
+/// How long a command waits for its pin.
+const PINNED_WITHIN: Duration = Duration::from_secs(2);
+
+/// A backup that has been written.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Taken {
+    /// Its last revision.
+    pub revision: u64,
+    /// What it lacks.
+    pub missing: Option<Missing>,
+    began: Wall,
+}
+
+impl Taken {
+    /// Notes it in the store's status.
+    pub(super) fn record(&self, status: &mut tables::Status) {
+        if self.missing.is_none() {
+            status.good_ms = status.good_ms.max(self.began.0);
+        }
+    }
+}
+
+/// Where the commits come from.
+#[derive(Clone)]
+pub(super) enum Engine {
+    Local(Arc<Local>),
+    Other(Arc<dyn KeySpace>),
+}
+
+pub(super) async fn begin(space: &Space, archive: &Archive) -> Result<Arc<Generation>, Error> {
+    let id = tables::store_id(space).await?;
+    let space = space.clone();
+    let archive = archive.clone();
+    blocking(move || Ok(archive.begin(id, space.engine().status().revision, space.now())?)).await
+}
+
+/// Brings `backup` up to date.
+pub(super) async fn update(
+    space: &Space,
+    engine: Engine,
+    backup: Backup,
+    client: &Client,
+) -> Result<Taken, Error> {
+    let id = tables::store_id(space).await?;
+    let began = space.now();
+    let write = move || {
+        let last = match engine {
+            Engine::Local(local) => backup.update_from_local(&local)?,
+            Engine::Other(engine) => backup.update_from(&*engine, id.into(), &Handle::current())?,
+        };
+        Ok((backup, last.revision))
+    };
+    let (backup, revision) = blocking(write).await?;
+    Ok(Taken { revision, missing: copy_payloads(space, backup, client).await?, began })
+}
+
+async fn copy_payloads(
+    space: &Space,
+    backup: Backup,
+    client: &Client,
+) -> Result<Option<Missing>, Error> {
+    let wanted = stored_blobs(space).await?;
+    let client = client.clone();
+    blocking(move || Ok(payloads::copy(&client, &wanted, backup.disk())?)).await
+}
+
+/// Runs the backup of a command. It needs no commit: the backup of a store that takes none is all the more valuable.
+async fn once(
+    space: &Space,
+    taking: impl Future<Output = Result<Taken, Error>>,
+) -> Result<Taken, Error> {
+    let world = &**space.world();
+    let pin = format!("{:016x}", world.random());
+    let pinned = within(
+        world,
+        Deadline::after(world, PINNED_WITHIN),
+        pins::set(space, &pin, 0, PIN_LIFETIME),
+    )
+    .await;
+    let taken = taking.await;
+    if taken.is_ok() || pinned.is_ok() {
+        pins::remove(space, &pin).await;
+    }
+    if let Ok(taken) = &taken {
+        drop(tables::update(space, &STATUS, |status| taken.record(status)).await);
+    }
+    taken
+}
+
+/// Writes a new generation.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn to_archive(space: &Space, archive: &Archive) -> Result<Taken, Error> {
+    let backup = backup_in(&begin(space, archive).await?);
+    once(space, update(space, Engine::Other(space.engine().clone()), backup, archive.client()))
+        .await
+}
+
+/// Takes or updates the single backup in `folder`. The holder of the store writes it, unless the store `is_database`.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn to_folder(
+    space: &Space,
+    folder: &Path,
+    is_database: bool,
+    client: &Client,
+) -> Result<Taken, Error> {
+    let taking = async {
+        if is_database {
+            return update(
+                space,
+                Engine::Other(space.engine().clone()),
+                Backup::lock(folder)?,
+                client,
+            )
+            .await;
+        }
+        let began = space.now();
+        let revision = space.engine().checkpoint(folder).await.map_err(StoreFault::from)?;
+        Ok(Taken {
+            revision,
+            missing: copy_payloads(space, Backup::lock(folder)?, client).await?,
+            began,
+        })
+    };
+    once(space, taking).await
+}

@@ -1,0 +1,49 @@
+//! The holder of a database that the other hosts no longer reach gives way to a standby.
+//!
+//! It cannot tell that from the sudden loss of all those hosts. But a new holder has lost none, so the database moves only once.
+
+use super::{Engines, database::connector};
+use crate::{identity::seal_file, settings::node::DataLocation};
+use outrigger_connectors::postgres::Server;
+use outrigger_engine_postgres::{Connect, announce_standby, has_standby};
+use std::{future::pending, time::Duration};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+impl Engines {
+    fn database(&self) -> Option<Connect> {
+        let DataLocation::Database(database) = &self.location else { return None };
+        Some(connector(&Server::read(&database.url).ok()?, &self.host))
+    }
+
+    /// Tells the holder of this standby, whenever it could serve other hosts. It never returns.
+    pub(super) async fn announce_standby(&self) {
+        let (Some(connect), Some(folder), true) = (self.database(), &self.folder, self.needs_seal)
+        else {
+            return pending().await;
+        };
+        loop {
+            if folder.join(seal_file::NAME).exists()
+                && let Err(error) = announce_standby(&connect, &*self.host).await
+            {
+                tracing::debug!(%error, "the holder was not told of this standby");
+            }
+            self.host.sleep(INTERVAL).await;
+        }
+    }
+
+    /// Returns when this process should leave its database to a standby.
+    pub(crate) async fn until_cut_off(&self) {
+        let (Some(connect), Some(server)) = (self.database(), self.store_server()) else {
+            return pending().await;
+        };
+        let mut is_cut_off = server.is_cut_off.subscribe();
+        loop {
+            drop(is_cut_off.wait_for(|it| *it).await);
+            self.host.sleep(INTERVAL).await;
+            if has_standby(&connect, &*self.host).await.unwrap_or(false) && *is_cut_off.borrow() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! `outrigger restore`: makes a new store from a backup.
+
+use super::{
+    backup::{KeyArgs, client, failed, failure},
+    store::DataArgs,
+};
+use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
+use outrigger_command::{
+    Context, Outcome,
+    failure::Failure,
+    output::{self, OutputArgs},
+};
+use outrigger_engine_local::Goal;
+use outrigger_kernel::Wall;
+use outrigger_node::backups::{RestoreOptions, Staged};
+use serde_json::json;
+use std::{
+    fs::{self, DirBuilder},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+/// The folder inside a data folder in which its store is built.
+const STAGING: &str = "restoring";
+
+/// Restore a backup into a data folder or a PostgreSQL database.
+///
+/// The data can be restored to any commit in the backup.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct RestoreArgs {
+    /// The folder or URL that backups were taken to.
+    location: String,
+    /// Restore up to this revision.
+    #[arg(long, value_name = "N", conflicts_with = "time")]
+    revision: Option<u64>,
+    /// Restore up to this time: 2026-11-21T10:30:00Z. The zone defaults to UTC, the time of day to midnight.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    time: Option<Timestamp>,
+    /// Restore into this empty database: postgres://USER@HOST/DATABASE [default: that of `outrigger run`].
+    #[arg(long, value_name = "URL", conflicts_with = "data_dir")]
+    store: Option<String>,
+    /// Hold all outgoing work until `outrigger restored release`, for a drill or an inspection.
+    #[arg(long)]
+    hold: bool,
+    /// Let the work in progress go on without an operator. Only if no app has run since the backup, as in a planned move.
+    #[arg(long)]
+    resume: bool,
+    /// Set the store's time back to this machine's clock, if it is ahead.
+    #[arg(long, conflicts_with_all = ["time", "revision"])]
+    rewind_clock: bool,
+    /// Put the payloads of claim checks into this folder or bucket [default: where they were].
+    #[arg(long, value_name = "LOCATION")]
+    payloads_to: Option<String>,
+    #[command(flatten)]
+    key: KeyArgs,
+    #[command(flatten)]
+    data: DataArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Parses a timestamp. The zone defaults to UTC, in which commands print times, and the time of day to midnight.
+fn parse_time(text: &str) -> Result<Timestamp, String> {
+    let text = text.trim();
+    let in_utc = || text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok();
+    let time = text.parse().ok().or_else(|| Some(in_utc()?.timestamp()));
+    time.ok_or_else(|| {
+        "write it as 2026-11-21, 2026-11-21T10:30 or 2026-11-21T10:30:00Z".to_owned()
+    })
+}
+
+pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
+    const WHAT: &str = "restored from";
+    let goal = match (args.revision, args.time) {
+        (Some(revision), _) => Goal::Revision(revision),
+        (None, Some(time)) => Goal::Time(Wall(u64::try_from(time.as_millisecond()).unwrap_or(0))),
+        (None, None) => Goal::Latest,
+    };
+    let mut options = RestoreOptions::default();
+    options.holds = args.hold;
+    options.resumes = args.resume;
+    options.rewinds = args.rewind_clock;
+    options.payloads_to = args.payloads_to;
+    let source = args.key.source(&args.location, WHAT, &context)?;
+    let stage = async |folder| {
+        source
+            .stage(goal, options, folder, client(&context))
+            .await
+            .map_err(|error| failure(&args.location, WHAT, &error))
+    };
+    let url = match args.store {
+        None => args.data.database(&context)?.map(|database| database.url),
+        named => named,
+    };
+    let (staged, field, destination) = if let Some(url) = url {
+        let (staged, database) = into_database(&url, stage, &context).await?;
+        (staged, "store", database)
+    } else {
+        let data = args.data.folder(&context)?;
+        (into_folder(&data, stage).await?, "dataDir", data.display().to_string())
+    };
+    let Staged { restored, unfinished, missing, .. } = staged;
+    let revision = restored.last.revision;
+    let time = output::time(restored.last.time.0);
+    let missing = missing.map(|it| it.to_string());
+    output::done(
+        args.output.format(),
+        &format!("{destination} is as it was at revision {revision}, {time}"),
+        "revision",
+        &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits, "unfinished": unfinished, "missing": missing }),
+    );
+    missing.iter().for_each(|missing| output::note(&format!("warning: {missing}")));
+    if unfinished > 0 {
+        output::note(&format!(
+            "work that was in progress waits for your decision ({unfinished}): `outrigger restored list`"
+        ));
+    }
+    if args.hold {
+        output::note("no work goes out until `outrigger restored release`");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn into_folder(
+    data: &Path,
+    stage: impl AsyncFnOnce(PathBuf) -> Result<Staged, Failure>,
+) -> Result<Staged, Failure> {
+    let unusable = || failed(&data.display().to_string(), "restored into");
+    let existed = data.exists();
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(data)
+        .map_err(|error| unusable().why(error))?;
+    let is_empty = || {
+        let mut names = fs::read_dir(data).into_iter().flatten().flatten().map(|it| it.file_name());
+        // A new volume has the second.
+        let is_empty = names.all(|name| name == STAGING || name == "lost+found");
+        if is_empty {
+            Ok(())
+        } else {
+            Err(unusable().why("it is not empty").help("a store is restored into an empty folder"))
+        }
+    };
+    is_empty()?;
+    let staging = data.join(STAGING);
+    // An interrupted restore leaves it behind.
+    drop(fs::remove_dir_all(&staging));
+    let staged = stage(staging.clone()).await.and_then(|staged| {
+        // A runtime may have been started meanwhile.
+        is_empty()?;
+        staged.move_into(data).map_err(|error| unusable().why(error))?;
+        Ok(staged)
+    });
+    drop(fs::remove_dir_all(staging));
+    if staged.is_err() && !existed {
+        drop(fs::remove_dir(data));
+    }
+    staged
+}
+
+/// Restores into the database at `url`. Returns what was restored, and the database's name without the password.
+#[cfg(feature = "postgres")]
+async fn into_database(
+    url: &str,
+    stage: impl AsyncFnOnce(PathBuf) -> Result<Staged, Failure>,
+    context: &Context,
+) -> Result<(Staged, String), Failure> {
+    let database = super::postgres::Database::read(url, context)?;
+    Ok((database.restore(stage, context).await?, database.destination))
+}
+
+#[cfg(not(feature = "postgres"))]
+async fn into_database(
+    _url: &str,
+    _stage: impl AsyncFnOnce(PathBuf) -> Result<Staged, Failure>,
+    _context: &Context,
+) -> Result<(Staged, String), Failure> {
+    Err(outrigger_node::settings::node::without_postgres())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_time;
+
+    #[test]
+    fn times_default_to_utc_and_midnight() {
+        for (text, read) in [
+            ("2026-12-01", "2026-12-01T00:00:00Z"),
+            ("2026-12-01 10:30", "2026-12-01T10:30:00Z"),
+            ("2026-12-01T10:30:05", "2026-12-01T10:30:05Z"),
+            ("2026-12-01T10:30:00+02:00", "2026-12-01T08:30:00Z"),
+        ] {
+            assert_eq!(parse_time(text).unwrap().to_string(), read, "{text}");
+        }
+        assert!(parse_time("yesterday").unwrap_err().contains("2026-11-21"));
+    }
+}

@@ -1,0 +1,177 @@
+//! `outrigger restored`: the work that waits for an operator after a restore, and the hold of `restore --hold`.
+
+use super::store::{CommonArgs, audit};
+use futures_util::{StreamExt, stream};
+use outrigger_backups::tables::{self, RESTORE};
+use outrigger_command::{
+    Context, Outcome,
+    failure::{Exit, Failure},
+    output::{self, Column, OutputFormat},
+};
+use outrigger_keyspace::{Space, StoreFault};
+use outrigger_node::BLOCKS;
+use outrigger_server::{
+    Block,
+    recovery::{Recovery, Ruling, Unfinished},
+};
+use serde_json::{Value, json};
+use std::process::ExitCode;
+
+/// How many rulings are applied at once.
+const CONCURRENCY: usize = 32;
+
+/// Decide what becomes of the work that was in progress when a restored backup was taken.
+#[derive(Debug, clap::Args)]
+pub(super) struct RestoredArgs {
+    #[command(subcommand)]
+    subcommand: RestoredCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum RestoredCommand {
+    /// Print the sagas, workflows and transactions that wait.
+    #[command(alias = "ls")]
+    List(Selection),
+    /// Let sagas and workflows go on, with the time that they had left.
+    Resume(Selection),
+    /// End sagas and workflows as completed, without further steps; commit transactions.
+    Complete(Selection),
+    /// Compensate sagas; abort transactions.
+    Undo(Selection),
+    /// End the hold of `restore --hold`.
+    Release(CommonArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct Selection {
+    /// Only those with these ids.
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
+    /// All that match the filters.
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+    /// Only those of this app; NAMESPACE/ID outside the default namespace.
+    #[arg(long, short = 'a', value_name = "ID")]
+    app_id: Option<String>,
+    /// Only those of this kind.
+    #[arg(long, value_parser = ["saga", "workflow", "transaction", "lost-transactions"])]
+    kind: Option<String>,
+    /// Only the instances of this saga or workflow.
+    #[arg(long)]
+    name: Option<String>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+const COLUMNS: [Column; 6] = [
+    Column("ID", "id"),
+    Column("KIND", "kind"),
+    Column("APP", "appID"),
+    Column("NAME", "name"),
+    Column("BEGAN", "beganAt"),
+    Column("STATE", "state"),
+];
+
+fn row(work: &Unfinished, state: &str) -> Value {
+    json!({ "id": work.id, "kind": work.kind, "appID": work.app, "name": work.name, "beganAt": output::time(work.began.0), "state": state })
+}
+
+pub(super) fn store_failed(fault: StoreFault) -> Failure {
+    Failure::new("OUTR-0036", Exit::Unavailable, "the store cannot be used").why(fault)
+}
+
+pub(super) async fn run(RestoredArgs { subcommand }: RestoredArgs, context: Context) -> Outcome {
+    let (selection, ruling) = match subcommand {
+        RestoredCommand::List(it) => (it, None),
+        RestoredCommand::Resume(it) => (it, Some(Ruling::Resume)),
+        RestoredCommand::Complete(it) => (it, Some(Ruling::Complete)),
+        RestoredCommand::Undo(it) => (it, Some(Ruling::Undo)),
+        RestoredCommand::Release(CommonArgs { data, output }) => {
+            return data
+                .with_store(&context, async |space| release(space, output.format(), &context).await)
+                .await?;
+        }
+    };
+    let work = async |space: &Space| match ruling {
+        Some(ruling) => selection.rule(space, ruling, &context).await,
+        None => {
+            let rows = Vec::from_iter(
+                selection.find(space).await?.iter().map(|(_, work)| row(work, "waiting")),
+            );
+            output::rows(selection.common.output.format(), &COLUMNS, &rows);
+            Ok(ExitCode::SUCCESS)
+        }
+    };
+    selection.common.data.with_store(&context, work).await?
+}
+
+async fn release(space: &Space, format: OutputFormat, context: &Context) -> Outcome {
+    let was_held =
+        tables::read(space, &RESTORE).await.map_err(store_failed)?.is_some_and(|it| it.is_held);
+    if was_held {
+        audit(space, "ReleaseStore", context).await;
+        tables::update(space, &RESTORE, |it| it.is_held = false).await.map_err(store_failed)?;
+    }
+    let message = if was_held { "the store is released" } else { "the store is not on hold" };
+    output::done(format, message, "released", &json!({ "released": was_held }));
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Selection {
+    fn matches(&self, work: &Unfinished) -> bool {
+        let filters =
+            [(&self.app_id, &*work.app), (&self.kind, work.kind), (&self.name, &work.name)];
+        (self.ids.is_empty() || self.ids.contains(&work.id))
+            && filters.iter().all(|(wanted, own)| wanted.as_ref().is_none_or(|it| it == own))
+    }
+
+    async fn find(
+        &self,
+        space: &Space,
+    ) -> Result<Vec<(&'static dyn Recovery, Unfinished)>, Failure> {
+        let mut found = Vec::new();
+        for recovery in BLOCKS.iter().filter_map(Block::recovery) {
+            let all = recovery.unfinished(space, usize::MAX).await.map_err(store_failed)?;
+            found.extend(
+                all.into_iter().filter(|work| self.matches(work)).map(|work| (recovery, work)),
+            );
+        }
+        Ok(found)
+    }
+
+    async fn rule(&self, space: &Space, ruling: Ruling, context: &Context) -> Outcome {
+        if self.ids.is_empty() && !self.all {
+            return Err(Failure::new("OUTR-0001", Exit::Usage, "name the ids, or give --all"));
+        }
+        let found = self.find(space).await?;
+        for id in &self.ids {
+            let failure = match found.iter().filter(|(_, work)| work.id == *id).count() {
+                1 => continue,
+                0 => Failure::new(
+                    "OUTR-0022",
+                    Exit::NotFound,
+                    format!("nothing with the id {id} waits"),
+                )
+                .help("outrigger restored list"),
+                _ => Failure::new("OUTR-0001", Exit::Usage, format!("the id {id} is ambiguous"))
+                    .help("choose with --app-id or --kind"),
+            };
+            return Err(failure);
+        }
+        let (operation, state) = match ruling {
+            Ruling::Resume => ("ResumeRestored", "resumed"),
+            Ruling::Complete => ("CompleteRestored", "completed"),
+            Ruling::Undo => ("UndoRestored", "being undone"),
+        };
+        audit(space, operation, context).await;
+        let rulings =
+            stream::iter(&found).map(|(recovery, work)| recovery.rule(space, work, ruling));
+        let results: Vec<_> = rulings.buffered(CONCURRENCY).collect().await;
+        let rows = found.iter().zip(&results).map(|((_, work), result)| match result {
+            Ok(()) => row(work, state),
+            Err(error) => row(work, &format!("unchanged: {error}")),
+        });
+        output::rows(self.common.output.format(), &COLUMNS, &Vec::from_iter(rows));
+        Ok(if results.iter().all(Result::is_ok) { ExitCode::SUCCESS } else { Exit::Failed.into() })
+    }
+}

@@ -1,0 +1,119 @@
+//! What a restored store does with the work that was in progress, and scheduled backups in a folder.
+
+use anyhow::{Result, ensure};
+use outrigger_tests::{
+    Folder, Start,
+    clock::Clock,
+    components::component,
+    orders::{Shop, approve, outrigger, place, post, until_shown},
+    wait,
+};
+use serde_json::json;
+use std::{fs, thread, time::Duration};
+
+#[test]
+fn work_in_progress_waits_for_an_operator() -> Result<()> {
+    let folder = Folder::new("restore")?;
+    let root = folder.path().display();
+    let before = Shop::start()?;
+    // So the deadlines have long passed at the restore.
+    let yesterday = Clock::ahead(-86_400)?;
+    let old = yesterday.times(before.sidecar("1h")).data(&folder.join("old")).ready()?;
+    ["shipped", "open", "unwanted"].into_iter().try_for_each(|id| place(&old, id))?;
+    drop(before.0.wait_for("/reserve", 3));
+    let transfer = json!({"id": "transfer", "participants": [{"app": "shop", "path": "/slow"}]});
+    thread::scope(|scope| {
+        scope.spawn(|| old.post("/v1.0-alpha1/transactions", &transfer));
+        drop(before.0.wait_for("/slow/prepare", 1));
+        outrigger(&format!("backup {root}/backup --data-dir {root}/old"), &[])?;
+        old.signal(nix::sys::signal::Signal::SIGKILL)
+    })?;
+    let command = |line: &str| outrigger(&format!("{line} --data-dir {root}/new"), &[]);
+    assert_eq!(command(&format!("restore {root}/backup"))?["unfinished"], 5);
+    let shop = Shop::start()?;
+    let node = shop.sidecar("1h").data(&folder.join("new")).ready()?;
+    until_shown(&node, "/v1.0-alpha1/problems", "restore-needs-operator");
+    for response in [
+        node.post("/v1.0-alpha1/transactions", &transfer)?,
+        node.get("/v1.0-alpha1/transactions/later")?,
+    ] {
+        ensure!(response.text().contains("OUTCOME_UNKNOWN"), "{response:?}");
+    }
+    ensure!(command("restored undo").is_err() && command("restored resume transfer").is_err());
+    command("restored complete shipped transfer")?;
+    command("restored resume open")?;
+    command("restored undo --all")?;
+    until_shown(&node, "/v1.0/workflows/dapr/unwanted", "FAILED");
+    approve(&node, "open")?;
+    for id in ["open", "shipped"] {
+        until_shown(&node, &format!("/v1.0/workflows/dapr/{id}"), "COMPLETED");
+    }
+    drop(shop.0.wait_for("/slow/commit", 1));
+    assert_eq!(["/release", "/ship", "/slow/abort"].map(|path| shop.calls(path)), [1, 1, 0]);
+    assert_eq!(node.get("/v1.0-alpha1/transactions/later")?.status, 404);
+    assert_eq!(command("restored list")?, json!([]));
+    until_shown(&node, "/v1.0-alpha1/console/audit", "restored undo --all");
+    Ok(())
+}
+
+#[test]
+fn a_held_store_sends_nothing_and_has_its_payloads() -> Result<()> {
+    let folder = Folder::new("hold")?;
+    let root = folder.path().display();
+    let broker = component(
+        "pubsub",
+        "pubsub.outrigger",
+        "v1",
+        &[("claimCheckStore", &format!("{root}/blobs"))],
+    );
+    let start =
+        |data| Start::sidecar("shop").resource("broker.yaml", &broker).data(&folder.join(data));
+    let mut old = start("old").ready()?;
+    let scan = json!("x".repeat(300_000));
+    post(&old, "/v1.0/publish/pubsub/news", &scan)?;
+    post(&old, "/v1.0-alpha1/jobs/once", &json!({"dueTime": "0s"}))?;
+    outrigger(&format!("backup {root}/backup --data-dir {root}/old"), &[])?;
+    old.kill()?;
+    fs::remove_dir_all(folder.join("blobs"))?;
+    assert_eq!(outrigger(&format!("verify {root}/backup"), &[])?["payloads"], 1);
+    outrigger(&format!("restore {root}/backup --hold --data-dir {root}/new"), &[])?;
+    let shop = Shop::start()?;
+    let node = start("new").app_port(shop.0.port).ready()?;
+    until_shown(&node, "/v1.0-alpha1/problems", "store-on-hold");
+    thread::sleep(Duration::from_secs(2));
+    assert_eq!(["/on/news", "/job/once"].map(|path| shop.calls(path)), [0, 0]);
+    outrigger(&format!("restored release --data-dir {root}/new"), &[])?;
+    ensure!(shop.0.wait_for("/on/news", 1)[0]["data"] == scan);
+    drop(shop.0.wait_for("/job/once", 1));
+    Ok(())
+}
+
+#[test]
+fn old_generations_are_deleted_and_an_empty_store_replaces_none() -> Result<()> {
+    let folder = Folder::new("retention")?;
+    let start = || {
+        let start = Start::sidecar("shop").flag("--backup-to", &folder.path().to_string_lossy());
+        ["--backup-every", "--backup-full-every", "--backup-keep"]
+            .into_iter()
+            .fold(start, |start, flag| start.flag(flag, "1s"))
+            .ready()
+    };
+    let generations = || {
+        Vec::from_iter(
+            folder
+                .path()
+                .read_dir()
+                .unwrap()
+                .map(|it| it.unwrap().path())
+                .filter(|it| it.join("BACKUP").exists()),
+        )
+    };
+    let mut node = start()?;
+    let first = wait::eventually("a backup", || generations().pop());
+    wait::eventually("its end", || (!first.exists()).then_some(()));
+    node.kill()?;
+    let kept = generations();
+    until_shown(&start()?, "/v1.0-alpha1/problems", "backups of another store");
+    ensure!(kept.len() >= 2 && kept == generations());
+    Ok(())
+}
