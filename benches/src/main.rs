@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 44] = [
+const MEASURES: [(&str, Measure); 47] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("check", measure::check::run),
@@ -92,7 +92,13 @@ const MEASURES: [(&str, Measure); 44] = [
     ("instances", measure::instances::run),
     ("backlog", measure::backlog::run),
     ("large-backlog", measure::backlog::large),
+    ("backups", measure::backups::cost),
+    ("large-backup", measure::backups::memory),
+    ("soak", measure::soak::run),
 ];
+
+/// These take so long that they run only when they are named.
+const LONG: [&str; 2] = ["large-backup", "soak"];
 
 /// The benchmarks that the name `resilience` selects.
 const RESILIENCE: [&str; 6] = ["metastable", "overload", "chain", "replicas", "neighbour", "herd"];
@@ -139,13 +145,14 @@ fn all(names: &[String]) -> Result<()> {
     );
     if process::part(1_000_000) != 1_000_000 {
         println!(
-            "only a part of `queue`, `large`, `instances` and the backlogs: to try them out, not to measure\n"
+            "only a part of `queue`, `large`, `instances`, `soak`, the backups and the backlogs: to try them out, not to measure\n"
         );
     }
     report::heading();
     let mut failed = Vec::new();
     for (name, measure) in MEASURES {
-        if !names.is_empty() && !names.iter().any(|wanted| wanted == name) {
+        let is_default = names.is_empty() && !LONG.contains(&name);
+        if !is_default && !names.iter().any(|wanted| wanted == name) {
             continue;
         }
         let begun = std::time::Instant::now();

@@ -23,6 +23,13 @@ groups:
         for: 7m
         labels: {severity: ticket}
         annotations: {summary: "{{ or $labels.app_id `The system` }} has a problem of the kind {{ $labels.kind }}; run outrigger doctor"}
+      # Without a schedule, a backup is expected every day.
+      - alert: OutriggerBackupOld
+        expr: >-
+          min(min_over_time(outrigger_backup_age_seconds[2m]))
+          > 900 + 2 * (max(max_over_time(outrigger_backup_interval_seconds[2m])) or vector(86400))
+        labels: {severity: ticket}
+        annotations: {summary: "The last good backup is {{ $value | humanizeDuration }} old; run outrigger doctor"}
       - alert: OutriggerSloBurn
         expr: max by (app_id, slo, severity) (max_over_time(outrigger_slo_alert[2m])) == 1
         annotations: {summary: "The SLO {{ $labels.slo }} is at risk; run outrigger slo show {{ $labels.slo }}"}

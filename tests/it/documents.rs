@@ -1,4 +1,4 @@
-//! Types the `sh` blocks of the README, the first page, the page on security and the concept pages, as a new user would. Each page has a home
+//! Types the `sh` blocks of the README, the first page, some pages on operating and the concept pages, as a new user would. Each page has a home
 //! folder and a network of its own, because the samples use fixed ports.
 //!
 //! Every command must succeed, and so must every request of `curl`. A line that ends in `# prints TEXT` must print that
@@ -29,6 +29,8 @@ use std::{
     thread,
 };
 
+/// The pages on operating whose samples need only one machine.
+const OPERATING: [&str; 5] = ["backup", "clocks", "cluster", "outages", "security"];
 const RUNTIME: &str = "outrigger run -- sleep infinity";
 
 /// Variables last from block to block, and no process outlasts its block. Like a terminal's shell, this one waits for
@@ -42,9 +44,8 @@ set -aev -o pipefail
 #[test]
 fn the_samples_work_as_typed() -> Result<()> {
     let root = tools::root();
-    let mut pages = ["README.md", "docs/start.md", "docs/operate/security.md"]
-        .map(|page| root.join(page))
-        .to_vec();
+    let mut pages = vec![root.join("README.md"), root.join("docs/start.md")];
+    pages.extend(OPERATING.map(|name| root.join(format!("docs/operate/{name}.md"))));
     for entry in fs::read_dir(root.join("docs/concepts"))? {
         pages.push(entry?.path());
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod actors;
 pub(crate) mod backlog;
+pub(crate) mod backups;
 pub(crate) mod bodies;
 pub(crate) mod builds;
 pub(crate) mod chain;
@@ -35,6 +36,7 @@ pub(crate) mod redrive;
 pub(crate) mod replicas;
 pub(crate) mod share;
 pub(crate) mod size;
+pub(crate) mod soak;
 pub(crate) mod spread;
 pub(crate) mod start;
 pub(crate) mod tail;
