@@ -165,7 +165,16 @@ fn postgresql_keeps_the_time_and_its_data_can_leave_past_a_truncated_object() ->
     save(&node, "k", json!("kept"))?;
     let count = parts().len();
     wait::eventually("increments", || (parts().len() >= count + 3).then_some(()));
-    node.kill()?;
+    node.stop()?;
+    let without_holder = [("OUTRIGGER_STORE", url), ("HOME", root.to_string())];
+    ensure!(
+        refusal(outrigger(&format!("backup {root}/archive"), &without_holder))
+            .contains("are encrypted")
+    );
+    ensure!(
+        outrigger(&format!("backup {root}/single"), &without_holder)?["revision"].as_u64()
+            > Some(3)
+    );
     let last = generation.join(parts().pop().unwrap());
     fs::File::options().write(true).open(&last)?.set_len(fs::metadata(&last)?.len() - 1)?;
 

@@ -2,7 +2,9 @@
 
 use crate::state_reloads::{published, redis_component, transact};
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Folder, Node, Start, components::component, servers::Redis, wait};
+use outrigger_tests::{
+    Folder, Node, Start, components::component, orders::outrigger, servers::Redis, wait,
+};
 use serde_json::json;
 
 const OUTBOX: [(&str, &str); 2] = [("outboxPublishPubsub", "bus"), ("outboxPublishTopic", "saved")];
@@ -232,4 +234,26 @@ fn events_of_a_crashed_runtime_are_found_without_its_data_folder() -> Result<()>
     node.kill()?;
     system.data = Folder::new("fresh")?;
     system.refuses(&system.in_redis("new", &OUTBOX), "old")
+}
+
+#[test]
+fn a_held_store_leaves_the_outbox_of_an_external_store_alone() -> Result<()> {
+    let mut system = System::new()?;
+    let folder = Folder::new("drill")?;
+    let root = folder.path().display();
+    system.broker.kill();
+    let store = system.in_redis("orders", &OUTBOX);
+    let mut old = system.start(&store).ready()?;
+    ensure!(transact(&old, "orders", 4_711));
+    old.stop()?;
+    system.broker.restart()?;
+    outrigger(&format!("backup {root}/backup --data-dir {}", old.data.display()), &[])?;
+    outrigger(&format!("restore {root}/backup --hold --data-dir {root}/new"), &[])?;
+    let _drill = system.start(&store).data(&folder.join("new")).ready()?;
+    // Longer than a publisher leaves the records of another one alone.
+    std::thread::sleep(std::time::Duration::from_secs(8));
+    ensure!(published(&system.broker).is_empty());
+    outrigger(&format!("restored release --data-dir {root}/new"), &[])?;
+    system.until_published();
+    Ok(())
 }

@@ -53,6 +53,12 @@ fn a_wrong_founder_and_a_wrong_app_host_change_nothing() -> Result<()> {
         assert_on_time(&shop, &sidecar)?;
     }
     until_shown(&sidecar, "/v1.0-alpha1/problems", "7200 s behind the store's time");
+    let token = members[1].command(&["cluster", "token", "--host", "south"])?;
+    let south = Start::sidecar("south").flag("--store", &format!("outrigger://{addresses}"));
+    let past_expiry = Clock::ahead(YEAR)?;
+    let south =
+        past_expiry.times(south.environment("OUTRIGGER_CLUSTER_SECRET", token.trim())).ready()?;
+    until_shown(&south, "/v1.0-alpha1/problems", "ahead of the store's time");
     members[1].command(&["clock", "show"]).map(drop)
 }
 

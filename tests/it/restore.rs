@@ -21,6 +21,8 @@ fn work_in_progress_waits_for_an_operator() -> Result<()> {
     let old = yesterday.times(before.sidecar("1h")).data(&folder.join("old")).ready()?;
     ["shipped", "open", "unwanted"].into_iter().try_for_each(|id| place(&old, id))?;
     drop(before.0.wait_for("/reserve", 3));
+    post(&old, "/v1.0/workflows/dapr/unwanted/pause", &json!({}))?;
+    until_shown(&old, "/v1.0/workflows/dapr/unwanted", "SUSPENDED");
     let transfer = json!({"id": "transfer", "participants": [{"app": "shop", "path": "/slow"}]});
     thread::scope(|scope| {
         scope.spawn(|| old.post("/v1.0-alpha1/transactions", &transfer));
@@ -33,7 +35,10 @@ fn work_in_progress_waits_for_an_operator() -> Result<()> {
     let shop = Shop::start()?;
     let node = shop.sidecar("1h").data(&folder.join("new")).ready()?;
     until_shown(&node, "/v1.0-alpha1/problems", "restore-needs-operator");
+    let retried = json!({"id": "retried", "participants": [{"app": "shop", "path": "/quick"}]});
+    post(&node, "/v1.0-alpha1/transactions", &retried)?;
     for response in [
+        node.get("/v1.0-alpha1/transactions/retried?appID=shop")?,
         node.post("/v1.0-alpha1/transactions", &transfer)?,
         node.get("/v1.0-alpha1/transactions/later")?,
     ] {
@@ -43,10 +48,20 @@ fn work_in_progress_waits_for_an_operator() -> Result<()> {
     command("restored complete shipped transfer")?;
     command("restored resume open")?;
     command("restored undo --all")?;
+    command("restored undo lost-transactions")?;
     until_shown(&node, "/v1.0/workflows/dapr/unwanted", "FAILED");
     approve(&node, "open")?;
     for id in ["open", "shipped"] {
         until_shown(&node, &format!("/v1.0/workflows/dapr/{id}"), "COMPLETED");
+    }
+    for id in ["open", "unwanted"] {
+        let line = format!("workflow history {id} --dapr-http-port {}", node.ports.http);
+        let history = outrigger(&line, &[])?.to_string().to_lowercase();
+        assert_eq!(
+            ["suspended", "resumed"].map(|event| history.matches(event).count()),
+            [1, 1],
+            "{history}"
+        );
     }
     drop(shop.0.wait_for("/slow/commit", 1));
     assert_eq!(["/release", "/ship", "/slow/abort"].map(|path| shop.calls(path)), [1, 1, 0]);
@@ -115,5 +130,41 @@ fn old_generations_are_deleted_and_an_empty_store_replaces_none() -> Result<()> 
     let kept = generations();
     until_shown(&start()?, "/v1.0-alpha1/problems", "backups of another store");
     ensure!(kept.len() >= 2 && kept == generations());
+    Ok(())
+}
+
+#[test]
+fn a_command_with_the_admin_token_is_in_the_audit_trail() -> Result<()> {
+    let token = [("OUTRIGGER_ADMIN_TOKEN", "secret".to_owned())];
+    let node = Start::sidecar("shop").environment(token[0].0, &token[0].1).ready()?;
+    let command = |line| outrigger(&format!("{line} --dapr-http-port {}", node.ports.http), &token);
+    command("flag on checkout")?;
+    let trail = command("console audit")?.to_string();
+    ensure!(trail.contains(" /v1.0-alpha1/flags/checkout"), "{trail}");
+    Ok(())
+}
+
+#[test]
+fn a_lost_file_is_replaced_and_a_restored_store_needs_its_own_location() -> Result<()> {
+    let folder = Folder::new("lineage")?;
+    let root = folder.path().display();
+    let start = |data| {
+        let start = Start::sidecar("shop").flag("--backup-to", &format!("{root}/archive"));
+        start.flag("--backup-every", "1s").data(&folder.join(data)).ready()
+    };
+    let until_good = || {
+        wait::eventually("a good backup", || outrigger(&format!("verify {root}/archive"), &[]).ok())
+    };
+    let _production = start("production")?;
+    until_good();
+    for generation in folder.join("archive").read_dir()? {
+        let path = generation?.path();
+        if path.is_dir() {
+            fs::remove_file(path.join("rows-000001"))?;
+        }
+    }
+    until_good();
+    outrigger(&format!("restore {root}/archive --data-dir {root}/drill"), &[])?;
+    until_shown(&start("drill")?, "/v1.0-alpha1/problems", "backups of another store");
     Ok(())
 }

@@ -83,7 +83,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-pub use backup::{Backup, BackupError, Goal, Restored, Verified, restore, verify};
+pub use backup::{Backup, BackupError, BackupUpdate, Goal, Restored, Verified, restore, verify};
 pub use driver::{Driver, InFlight};
 pub use error::OpenError;
 pub use local::Local;

@@ -44,7 +44,7 @@ pub use blocks::BLOCKS;
 pub use components::gateway::route_table;
 pub use components::ineffective::warnings as ineffective;
 pub(crate) use engines::Engines;
-pub use engines::{FolderRole, follow, share, space_of};
+pub use engines::{FolderRole, follow, share, share_database, space_of};
 pub use listeners::Ports;
 pub use resources::{find_resources, resource_paths};
 pub use sidecar::Sidecar;

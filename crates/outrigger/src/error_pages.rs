@@ -191,8 +191,8 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0031",
         "backup, restore or verification failed",
-        "A backup could not be taken or restored, or data failed verification: the folder cannot be used, is full, belongs to something else, or is damaged.",
-        "See the reason given. A damaged backup: use another one, or an earlier revision of this one (`outrigger restore --revision`). Damaged data: stop the runtimes, keep a copy of the folder, restore the last backup.",
+        "A backup could not be taken or restored, or data failed verification: the folder or bucket cannot be reached, is full, belongs to another store, or is damaged; or the key does not fit.",
+        "See the reason given. A bucket needs the variables in docs/reference/backup.md, and an encrypted backup needs --key-file. A damaged backup: use another one, or an earlier revision of this one (`outrigger restore --revision`). Damaged data: stop the runtimes, keep a copy of the folder, restore the last backup.",
     ),
     page(
         "OUTR-0032",
@@ -245,8 +245,14 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0040",
         "a start would leave work behind",
-        "Events of an outbox or pending writes of a cache wait under the name of a component that has been renamed, changed or removed.",
+        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed.",
         "Give its successor the entry adopts, as the message says, or start with the earlier files until the work is gone. --allow-leftovers starts all the same.",
+    ),
+    page(
+        "OUTR-0041",
+        "the store's time is ahead",
+        "The store has followed a clock that was ahead, and its time never runs backwards. Or this machine's clock is behind.",
+        "Correct the clocks. If the store is still ahead, restore a new backup with --rewind-clock, as docs/operate/clocks.md describes.",
     ),
     page(
         "OUTR-0045",

@@ -19,13 +19,15 @@ pub struct Unfinished {
     pub name: String,
     /// When it began.
     pub began: Wall,
+    /// The app and the id of the work that waits for its result.
+    pub parent: Option<(String, String)>,
 }
 
 impl Unfinished {
     /// See the fields.
     #[must_use]
     pub fn new(kind: &'static str, app: &str, id: &str, name: String, began: Wall) -> Self {
-        Self { kind, app: app.to_owned(), id: id.to_owned(), name, began }
+        Self { kind, app: app.to_owned(), id: id.to_owned(), name, began, parent: None }
     }
 }
 

@@ -138,7 +138,13 @@ fn alert_rules() -> Result<Tally> {
     let program = tools::promtool()?;
     let promtool = |arguments| shell::run(&mut shell::command(&program, arguments));
     promtool(&["check", "rules", "deploy/prometheus/rules.yaml"])?;
-    promtool(&["test", "rules", "tests/prometheus/burn.json", "tests/prometheus/restart.yaml", "tests/prometheus/backups.yaml"])?;
+    promtool(&[
+        "test",
+        "rules",
+        "tests/prometheus/burn.json",
+        "tests/prometheus/restart.yaml",
+        "tests/prometheus/backups.yaml",
+    ])?;
     Ok(Tally::of_passed())
 }
 

@@ -1,13 +1,27 @@
 //! [`Archive`]: the generations of one store's backups, in a bucket or a folder.
 
-use crate::{Client, Generation, Keys, generation::MANIFEST};
+use crate::{Client, Generation, Keys, client::if_found, generation::MANIFEST};
 use object_store::{ObjectStore, ObjectStoreExt};
 use outrigger_buckets::{OpenError, folder_of};
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, disk::Disk};
 use std::{fmt, io, sync::Arc};
 
-/// The object with the id of the store.
+/// The object with the id of the store, and with a second line once a backup was encrypted.
 const OWNER: &str = "ARCHIVE";
+const ENCRYPTED: &str = "encrypted\n";
+
+/// Why an archive takes no backup.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error(
+        "it has the backups of another store; a new or restored store needs a location of its own, such as another prefix"
+    )]
+    Foreign,
+    #[error(
+        "its backups are encrypted, and this one would not be; give --backup-recipient, or choose another location"
+    )]
+    Unencrypted,
+}
 
 /// The backups at one location. Methods that return [`io::Result`] block.
 #[derive(Clone)]
@@ -63,23 +77,43 @@ impl Archive {
     ///
     /// # Errors
     /// If the archive belongs to another store. An empty store that starts in place of a lost one would else outdate its backups.
+    /// Also if earlier backups are encrypted, and this one is not.
     pub fn begin(&self, id: u64, revision: u64, now: Wall) -> io::Result<Arc<Generation>> {
-        let own = format!("outrigger-archive 1 {id:016x}\n");
+        let plain = format!("outrigger-archive 1 {id:016x}\n");
+        let encrypted = format!("{plain}{ENCRYPTED}");
+        let own = if self.keys.has_recipients() { &encrypted } else { &plain };
+        self.create_folder("")?;
         match self.client.get(&*self.objects, &OWNER.into())? {
-            Some(owner) if owner == own => {}
-            None if self.generations()?.is_empty()
-                && self.client.get(&*self.objects, &MANIFEST.into())?.is_none() =>
-            {
-                self.client.wait(self.objects.put(&OWNER.into(), own.into()))?;
+            Some(owner) if owner == plain || owner == own => {}
+            Some(owner) if owner == encrypted => {
+                return Err(io::Error::other(Refusal::Unencrypted));
             }
-            _ => {
-                return Err(io::Error::other(
-                    "it has the backups of another store; restore that store, or choose another location",
-                ));
+            None if !self.has_backups()? => {}
+            _ => return Err(io::Error::other(Refusal::Foreign)),
+        }
+        // It is written each time, so that a rule of the bucket for old objects does not delete it.
+        self.client.wait(self.objects.put(&OWNER.into(), own.clone().into()))?;
+        let name = format!("{revision:020}-{}-{:08x}", now.0, self.client.world.random() >> 32);
+        self.create_folder(&name)?;
+        Ok(Generation::new(self.clone(), name, now))
+    }
+
+    fn has_backups(&self) -> io::Result<bool> {
+        for generation in self.generations()? {
+            if if_found(generation.open(MANIFEST))?.is_some() {
+                return Ok(true);
             }
         }
-        let name = format!("{revision:020}-{}-{:08x}", now.0, self.client.world.random() >> 32);
-        Ok(Generation::new(self.clone(), name, now))
+        Ok(self.client.get(&*self.objects, &MANIFEST.into())?.is_some())
+    }
+
+    /// A folder that the library creates could be read by everybody. A bucket has no folders.
+    fn create_folder(&self, name: &str) -> io::Result<()> {
+        let location = format!("{}/{name}", self.location);
+        if folder_of(&location).is_some() {
+            self.client.buckets.create(&location).map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 
     /// Its generations, the newest first. One without a manifest is not complete.

@@ -50,6 +50,10 @@ impl Keys {
         Ok(Self { identities, ..Self::default() })
     }
 
+    pub(crate) fn has_recipients(&self) -> bool {
+        !self.recipients.is_empty()
+    }
+
     pub(crate) fn encrypt(&self, upload: Upload) -> io::Result<Box<dyn Output>> {
         if self.recipients.is_empty() {
             return Ok(Box::new(upload));

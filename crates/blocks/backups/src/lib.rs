@@ -15,7 +15,7 @@
 mod archive;
 mod block;
 mod client;
-#[cfg_attr(not(feature = "age"), path = "without_encryption.rs")]
+#[cfg(feature = "age")]
 mod encryption;
 mod generation;
 pub mod payloads;
@@ -23,9 +23,14 @@ pub mod tables;
 #[cfg(test)]
 mod tests;
 mod transfer;
+#[cfg(not(feature = "age"))]
+mod without_encryption;
 
 pub use archive::Archive;
 pub use block::BackupsBlock;
 pub use client::Client;
+#[cfg(feature = "age")]
 pub use encryption::Keys;
 pub use generation::Generation;
+#[cfg(not(feature = "age"))]
+pub use without_encryption::Keys;

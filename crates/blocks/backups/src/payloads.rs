@@ -6,7 +6,14 @@
 use crate::{Client, client::if_found, generation::NEW};
 use object_store::{ObjectStore, ObjectStoreExt};
 use outrigger_kernel::disk::Disk;
-use std::{collections::BTreeMap, io, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io::{
+        self,
+        ErrorKind::{InvalidData, NotFound, UnexpectedEof},
+    },
+    sync::Arc,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 const LIST: &str = "BACKUP.payloads";
@@ -65,11 +72,12 @@ fn list(backup: &dyn Disk) -> io::Result<BTreeMap<String, String>> {
 
 fn read_checked(backup: &dyn Disk, name: &str, expected: &str) -> io::Result<Vec<u8>> {
     let file = file_of(name)?;
-    let data = read(backup, &file).map_err(|error| io::Error::other(format!("{file}: {error}")))?;
+    let data = read(backup, &file)
+        .map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))?;
     if checksum(&data) == expected {
         Ok(data)
     } else {
-        Err(io::Error::other(format!("{file} is damaged")))
+        Err(io::Error::new(InvalidData, format!("{file} is damaged")))
     }
 }
 
@@ -143,7 +151,7 @@ pub fn verify(backup: &dyn Disk) -> io::Result<usize> {
 /// of a store from being restored.
 ///
 /// # Errors
-/// If a location cannot be written.
+/// If the backup cannot be reached, or a location cannot be written.
 pub fn restore(
     client: &Client,
     wanted: &Payloads,
@@ -155,10 +163,14 @@ pub fn restore(
         let checksum = listed
             .get(name)
             .filter(|it| *it != MISSING)
-            .ok_or_else(|| io::Error::other(format!("such as {name}")));
+            .ok_or_else(|| io::Error::new(NotFound, format!("such as {name}")));
         match checksum.and_then(|checksum| read_checked(backup, name, checksum)) {
             Ok(data) => put_back(client, location, name, data)
                 .map_err(|error| io::Error::other(format!("{location}: {error}")))?,
+            // Another attempt may read it.
+            Err(error) if !matches!(error.kind(), NotFound | InvalidData | UnexpectedEof) => {
+                return Err(error);
+            }
             Err(error) => {
                 missing.get_or_insert(Missing { count: 0, cause: error.to_string() }).count += 1
             }

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
 pub struct Status {
-    /// Identifies the store in an archive. It survives a restore.
+    /// Identifies the store in an archive. A restored store gets a new one.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
     /// The time up to which the last good backup has everything.
@@ -85,6 +85,9 @@ pub async fn update<V: Record + Default>(
 /// # Errors
 /// When the store fails.
 pub async fn store_id(space: &Space) -> Result<u64, StoreFault> {
+    if let Some(Status { id: id @ 1.., .. }) = read(space, &STATUS).await? {
+        return Ok(id);
+    }
     let choose = |status: &mut Status| {
         if status.id == 0 {
             status.id = space.world().random().max(1);

@@ -24,6 +24,10 @@ impl Keys {
         Err(left_out())
     }
 
+    pub(crate) fn has_recipients(&self) -> bool {
+        false
+    }
+
     pub(crate) fn encrypt(&self, upload: Upload) -> io::Result<Box<dyn Output>> {
         Ok(Box::new(upload))
     }

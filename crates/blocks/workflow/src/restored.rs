@@ -9,9 +9,9 @@ use crate::{
     turn::{Turn, unnumbered_event},
 };
 use outrigger_kernel::{BoxFuture, Wall};
-use outrigger_keyspace::{Level, Space, StoreFault, Tx};
+use outrigger_keyspace::{Level, Snapshot, Space, StoreFault, Tx};
 use outrigger_proto::workflows::{
-    ExecutionResumedEvent, OrchestrationStatus, history_event::EventType,
+    ExecutionResumedEvent, HistoryEvent, OrchestrationStatus, history_event::EventType,
 };
 use outrigger_server::{
     FromStore,
@@ -22,7 +22,9 @@ use outrigger_work::{Scan, rewrite};
 
 /// The tag. Its value is the time at which the instance's clock has stopped, in microseconds.
 const STOPPED_AT: &str = "outrigger.restored";
-/// The reason of a resumption that moves the timers, before the number of microseconds.
+/// The tag of a stopped instance that was running, so that its history has no suspension yet.
+const WAS_RUNNING: &str = "outrigger.restored.running";
+/// The reason of a resumption that moves the timers, before the number of microseconds. It is parsed from stored histories.
 const MOVED_BY: &str = "its timers are moved by microseconds: ";
 /// The output of a termination by which an operator completes a stopped instance.
 pub(crate) const COMPLETED: &str = "\"completed by an operator after a restore\"";
@@ -47,9 +49,17 @@ impl Instance {
         self.is_suspended && self.tags.contains_key(STOPPED_AT) && !self.has_ended()
     }
 
+    /// The suspension that its history lacks. SDKs fail a workflow that is resumed without one.
+    pub(crate) fn take_suspension(&mut self, now_us: u64) -> Option<HistoryEvent> {
+        self.tags.remove(WAS_RUNNING)?;
+        Some(unnumbered_event(now_us, EventType::ExecutionSuspended(Default::default())))
+    }
+
     fn stop_clock(&mut self, tx: &Tx, keys: &Keys, at_us: u64) {
         let before = self.indexed();
-        self.is_suspended = true;
+        if !std::mem::replace(&mut self.is_suspended, true) {
+            self.tags.insert(WAS_RUNNING.to_owned(), String::new());
+        }
         self.tags.insert(STOPPED_AT.to_owned(), at_us.to_string());
         tx.put(&INSTANCES, &keys.pair(), self, None);
         keys.index_writes(Some(before), Some(self.indexed()))
@@ -106,13 +116,29 @@ pub async fn unfinished(
             let stopped = current_record(&*snapshot, &Keys::new(&name, id))
                 .await?
                 .filter(Instance::is_stopped);
-            found
-                .extend(stopped.map(|it| {
-                    Unfinished::new(kind, app, id, it.name, Wall(it.created_us / 1_000))
-                }));
+            let Some(instance) = stopped else { continue };
+            let parent = waiting_parent(&*snapshot, &name, &instance).await?;
+            let mut work =
+                Unfinished::new(kind, app, id, instance.name, Wall(instance.created_us / 1_000));
+            work.parent = parent;
+            found.push(work);
         }
     }
     Ok(found)
+}
+
+/// The app and the id of the parent of an `instance` of `app`, unless that has ended.
+async fn waiting_parent(
+    snapshot: &dyn Snapshot,
+    app: &str,
+    instance: &Instance,
+) -> Result<Option<(String, String)>, StoreFault> {
+    let Some(parent) = &instance.parent else { return Ok(None) };
+    let app = parent.app_id.as_deref().unwrap_or(app);
+    let id = parent.workflow_instance.clone().unwrap_or_default().instance_id;
+    let waits =
+        current_record(snapshot, &Keys::new(app, &id)).await?.is_some_and(|it| !it.has_ended());
+    Ok(waits.then(|| (owner_of(app).to_owned(), id)))
 }
 
 /// Applies a ruling to the stopped instance `id` of `engine`.
@@ -145,12 +171,12 @@ impl From<WorkflowError> for RulingError {
     fn from(error: WorkflowError) -> Self {
         match error {
             WorkflowError::Store(fault) => fault.into(),
+            // The instance has ended or is gone.
             _ => Self::NotWaiting,
         }
     }
 }
 
-/// An instance that is suspended already waits for an operator anyway.
 fn is_running(instance: &Instance) -> bool {
     !instance.has_ended() && !instance.is_suspended
 }
@@ -179,7 +205,9 @@ impl Recovery for WorkflowBlock {
             let at_us = instance.updated_us.max(space.now().0 * 1_000);
             instance.stop_clock(tx, &Keys::new(app, id), at_us);
         };
-        Box::pin(async move { rewrite(space, &INSTANCES, is_running, stop).await.map(drop) })
+        // One that was paused may have been resumed and completed since.
+        let is_open = |it: &Instance| !it.has_ended() && !it.is_stopped();
+        Box::pin(async move { rewrite(space, &INSTANCES, is_open, stop).await.map(drop) })
     }
 
     fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {

@@ -4,7 +4,7 @@ use super::{
     BackupError, Goal, Restored, Verified,
     manifest::BackupManifest,
     restore::{self, Selection},
-    take::{self, Increment},
+    take::{self, BackupUpdate, Increment},
     verify::verify_backup,
 };
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
 use outrigger_kernel::{Wall, World, disk::Disk};
 use outrigger_keyspace::{Committed, Direction, KeyRange, KeySpace, Level};
 use std::{
+    collections::BTreeSet,
     iter,
     path::{Path, PathBuf},
     sync::Arc,
@@ -61,12 +62,12 @@ impl Backup {
         &*self.disk
     }
 
-    /// Brings it up to date with `local`, and returns its last commit.
+    /// Writes what it lacks of `local`.
     ///
     /// # Errors
     /// See [`BackupError`].
-    pub fn update_from_local(&self, local: &Local) -> Result<Committed, BackupError> {
-        take::take_on(&local.backup_source()?, &*self.disk, &self.place)
+    pub fn update_from_local(&self, local: &Local) -> Result<BackupUpdate, BackupError> {
+        take::prepare(&local.backup_source()?, &*self.disk, &self.place)
     }
 
     /// The same for any `engine`, whose reads run on `runtime`. It is incremental if the engine [has its commits](KeySpace::commits_after).
@@ -78,7 +79,7 @@ impl Backup {
         engine: &dyn KeySpace,
         store_id: u128,
         runtime: &Handle,
-    ) -> Result<Committed, BackupError> {
+    ) -> Result<BackupUpdate, BackupError> {
         let snapshot = runtime.block_on(engine.snapshot(Level::Linearizable))?;
         let page = |range| runtime.block_on(snapshot.scan(&range, usize::MAX, Direction::Forward));
         let full = |ordinal| {
@@ -114,6 +115,26 @@ impl Backup {
         let manifest = self.manifest()?;
         let last = restore::choose(&manifest.parts, goal)?.last().map(|part| part.last);
         last.ok_or_else(|| BackupError::Absent { path: self.place.clone() })
+    }
+
+    /// Checks that the files of its latest state exist, without reading them.
+    ///
+    /// # Errors
+    /// The first that is missing.
+    pub fn check_files(&self) -> Result<(), BackupError> {
+        let manifest = self.manifest()?;
+        let names =
+            BTreeSet::from_iter(self.disk.list().map_err(|error| BackupError::io("*", error))?);
+        match restore::choose(&manifest.parts, Goal::Latest)?
+            .iter()
+            .find(|part| !names.contains(&part.name))
+        {
+            Some(part) => Err(BackupError::Damaged {
+                file: part.name.clone(),
+                reason: "it has been deleted".to_owned(),
+            }),
+            None => Ok(()),
+        }
     }
 
     /// Reads every byte, and compares it with its checksum.

@@ -32,6 +32,7 @@ mod tests;
 
 pub use medium::Backup;
 pub use restore::{Goal, Restored, restore};
+pub use take::BackupUpdate;
 pub(crate) use take::{Source, take, take_of_replica};
 pub use verify::{Verified, verify};
 

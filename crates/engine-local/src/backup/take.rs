@@ -59,6 +59,14 @@ pub(crate) fn take_on(
     disk: &dyn Disk,
     target: &Path,
 ) -> Result<Committed, BackupError> {
+    prepare(source, disk, target)?.commit(disk)
+}
+
+pub(super) fn prepare(
+    source: &Source,
+    disk: &dyn Disk,
+    target: &Path,
+) -> Result<BackupUpdate, BackupError> {
     let store_id = u128::from_be_bytes(source.history.store_id());
     let full = |ordinal| rows_of(&source.view, disk, ordinal);
     extend(store_id, disk, target, full, |last, ordinal| plans_since(last, source, disk, ordinal))
@@ -82,17 +90,40 @@ pub(crate) fn take_of_replica(
         }
         let Some(kept) = since(last.last.revision) else { return Ok(None) };
         plans(last, kept.into_iter().map(Ok), view.position, &disk, ordinal).map(Some)
-    })
+    })?
+    .commit(&disk)
 }
 
-/// Adds a part: the increment after the last part if `increment` returns one, otherwise the whole map.
+/// A part that is written, but that the manifest does not name yet.
+#[derive(Debug)]
+#[must_use]
+pub struct BackupUpdate {
+    /// `None` if there is nothing new.
+    manifest: Option<BackupManifest>,
+    last: Committed,
+}
+
+impl BackupUpdate {
+    /// Makes it a part of the backup on `disk`, and returns the last commit.
+    ///
+    /// # Errors
+    /// If the manifest cannot be written.
+    pub fn commit(self, disk: &dyn Disk) -> Result<Committed, BackupError> {
+        if let Some(manifest) = self.manifest {
+            manifest.write(disk).map_err(|error| BackupError::io(FILE, error))?;
+        }
+        Ok(self.last)
+    }
+}
+
+/// Writes a part: the increment after the last part if `increment` returns one, otherwise the whole map.
 pub(super) fn extend(
     store_id: u128,
     disk: &dyn Disk,
     target: &Path,
     full: impl FnOnce(usize) -> Result<Part, BackupError>,
     increment: impl FnOnce(&Part, usize) -> Result<Option<Increment>, BackupError>,
-) -> Result<Committed, BackupError> {
+) -> Result<BackupUpdate, BackupError> {
     let mut manifest =
         BackupManifest::read(disk)?.unwrap_or(BackupManifest { store_id, parts: Vec::new() });
     if manifest.store_id != store_id {
@@ -104,15 +135,14 @@ pub(super) fn extend(
         None => None,
     };
     let part = match increment {
-        Some(Increment::Nothing(last)) => return Ok(last),
+        Some(Increment::Nothing(last)) => return Ok(BackupUpdate { manifest: None, last }),
         Some(Increment::Part(part)) => part,
         // The first backup, or the log since the last one is gone.
         None => full(ordinal)?,
     };
     let last = part.last;
     manifest.parts.push(part);
-    manifest.write(disk).map_err(|error| BackupError::io(FILE, error))?;
-    Ok(last)
+    Ok(BackupUpdate { manifest: Some(manifest), last })
 }
 
 pub(super) enum Increment {

@@ -5,7 +5,7 @@ mod restore;
 mod schedule;
 mod take;
 
-pub use restore::{RestoreOptions, Source, Staged, repair_times};
+pub use restore::{FORMAT_FILE, RestoreOptions, Source, Staged, repair_times};
 pub(crate) use schedule::Schedule;
 pub use take::{Taken, to_archive, to_folder};
 

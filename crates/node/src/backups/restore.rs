@@ -22,7 +22,7 @@ use std::{
 };
 
 /// The file by which a folder has a store.
-const FORMAT_FILE: &str = "FORMAT";
+pub const FORMAT_FILE: &str = "FORMAT";
 /// A time that is further ahead of the store's comes from a wrong clock.
 const AHEAD_MAX: Duration = Duration::from_secs(60);
 
@@ -72,14 +72,21 @@ impl Source {
         };
         let mut best = None::<(Committed, Backup)>;
         let mut refusal = None;
-        for backup in archive.generations()?.iter().map(backup_in) {
+        for generation in archive.generations()? {
+            let backup = backup_in(&generation);
+            let may_come_closer = match goal {
+                Goal::Latest => best.is_none(),
+                Goal::Time(time) => best.is_none() && generation.began() <= time,
+                // Another generation has exactly that revision, or none is chosen.
+                Goal::Revision(_) => false,
+            };
             match backup.reach(goal) {
                 Ok(last) if best.as_ref().is_none_or(|(best, _)| best.revision < last.revision) => {
                     best = Some((last, backup))
                 }
                 Ok(_) | Err(BackupError::Absent { .. }) => {}
                 // To pass over a newer generation would silently restore less than was asked for.
-                Err(BackupError::Damaged { .. }) if best.is_some() || goal != Goal::Latest => {}
+                Err(BackupError::Damaged { .. }) if !may_come_closer => {}
                 Err(error @ BackupError::NotHeld { .. }) => refusal = Some(error),
                 Err(error) => return Err(error.into()),
             }
@@ -161,11 +168,13 @@ impl Staged {
             repair_times(space).await?;
         }
         tables::update(space, &RESTORE, |it| it.is_held = options.holds).await?;
-        let without_schedule = |status: &mut tables::Status| {
-            status.attempt_ms = 0;
+        // It gets a new id, and so needs a new location. Among the backups of the old store, which may still run or be restored again,
+        // nobody could tell which history is the right one.
+        let begin_anew = |status: &mut tables::Status| {
+            *status = tables::Status::default();
             status.good_ms = space.now().0;
         };
-        tables::update(space, &STATUS, without_schedule).await?;
+        tables::update(space, &STATUS, begin_anew).await?;
         stored_blobs(space).await
     }
 

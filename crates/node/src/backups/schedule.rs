@@ -14,7 +14,7 @@ use outrigger_backups::{
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_engine_local::{BackupError, Goal};
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::Deadline;
 use outrigger_keyspace::Space;
 use outrigger_work::{LEASE, Slot, Slots, pins};
 use std::{sync::Arc, time::Duration};
@@ -24,8 +24,10 @@ use tokio::sync::{Notify, watch};
 const INCREMENTS_MAX: u32 = 10_000;
 /// The longest pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
-/// So many generations outlast any retention, and so a clock that is far ahead.
+/// So many generations outlast any retention.
 const GENERATIONS_MIN: usize = 2;
+const FULL_BACKUP_PIN: &str = "full backup";
+const INCREMENTS_PIN: &str = "increments";
 
 pub(crate) struct Schedule {
     settings: BackupSettings,
@@ -103,6 +105,7 @@ impl Schedule {
         loop {
             drop(self.slot.subscribe().wait_for(Self::owns).await);
             let next = world.sleep(full_interval.min(interval * INCREMENTS_MAX).max(interval));
+            // A first backup that hangs is then reported as overdue.
             self.record(|_| ()).await;
             if let Err(error) = self.replace_generation().await {
                 self.record_failure(&error).await;
@@ -110,8 +113,8 @@ impl Schedule {
                 continue;
             }
             let archive = self.archive.clone();
-            let cutoff = world.wall().minus(self.settings.retention);
-            if let Err(error) = blocking(move || prune(&archive, cutoff)).await {
+            let retention = self.settings.retention;
+            if let Err(error) = blocking(move || prune(&archive, retention)).await {
                 tracing::warn!(%error, "old backups could not be deleted");
             }
             tokio::select! {
@@ -123,13 +126,13 @@ impl Schedule {
 
     async fn replace_generation(&self) -> Result<(), Error> {
         let generation = take::begin(&self.space, &self.archive).await?;
-        pins::set(&self.space, "full backup", 0, PIN_LIFETIME).await?;
+        pins::set(&self.space, FULL_BACKUP_PIN, 0, PIN_LIFETIME).await?;
         let updated = self.update(&generation).await;
         if updated.is_ok() {
             tracing::info!(%generation, "a full backup is written");
             self.current.send_replace(Some(generation));
         }
-        pins::remove(&self.space, "full backup").await;
+        pins::remove(&self.space, FULL_BACKUP_PIN).await;
         updated
     }
 
@@ -142,7 +145,7 @@ impl Schedule {
             drop(self.slot.subscribe().wait_for(Self::owns).await);
             due = Deadline::after(world, self.settings.interval);
             let Some(generation) = self.current.borrow().clone() else { continue };
-            let Err(error) = self.update(&generation).await else { continue };
+            let Err(error) = self.add_increment(&generation).await else { continue };
             self.record_failure(&error).await;
             due = due.earliest(Deadline::after(world, RETRY_PAUSE));
             let is_outage = matches!(
@@ -155,6 +158,13 @@ impl Schedule {
                 });
             }
         }
+    }
+
+    async fn add_increment(&self, generation: &Arc<Generation>) -> Result<(), Error> {
+        // An increment is worthless if a person or a rule of the bucket has deleted an earlier file.
+        let backup = backup_in(generation);
+        blocking(move || Ok(backup.check_files()?)).await?;
+        self.update(generation).await
     }
 
     async fn update(&self, generation: &Arc<Generation>) -> Result<(), Error> {
@@ -170,7 +180,7 @@ impl Schedule {
         drop(
             pins::set(
                 &self.space,
-                "increments",
+                INCREMENTS_PIN,
                 taken.revision,
                 self.settings.interval + PIN_LIFETIME,
             )
@@ -193,9 +203,11 @@ impl Schedule {
         }
     }
 
+    /// Notes an attempt in the status, with `change`.
     async fn record(&self, change: impl Fn(&mut Status)) {
         let attempt = |status: &mut Status| {
-            status.interval_ms = Wall(0).plus(self.settings.interval).0;
+            status.interval_ms =
+                u64::try_from(self.settings.interval.as_millis()).unwrap_or(u64::MAX);
             status.attempt_ms = self.space.now().0;
             change(status);
         };
@@ -204,10 +216,14 @@ impl Schedule {
     }
 }
 
-/// Deletes the generations that end before `cutoff`.
-fn prune(archive: &Archive, cutoff: Wall) -> Result<(), Error> {
+/// Deletes old generations. The `retention` counts from the last generation but one, so that a start after a long pause, or with a clock
+/// that is far ahead, deletes nothing.
+fn prune(archive: &Archive, retention: Duration) -> Result<(), Error> {
+    let generations = archive.generations()?;
+    let [newest, previous, ..] = &generations[..] else { return Ok(()) };
+    let cutoff = previous.began().min(newest.began()).minus(retention);
     let mut kept = 0;
-    for generation in archive.generations()? {
+    for generation in generations {
         if kept >= GENERATIONS_MIN && generation.began() >= cutoff {
             continue;
         }

@@ -53,7 +53,7 @@ pub(super) async fn begin(space: &Space, archive: &Archive) -> Result<Arc<Genera
     blocking(move || Ok(archive.begin(id, space.engine().status().revision, space.now())?)).await
 }
 
-/// Brings `backup` up to date.
+/// Brings `backup` up to date. The manifest comes last, so that an interruption leaves no event without its payload.
 pub(super) async fn update(
     space: &Space,
     engine: Engine,
@@ -63,19 +63,22 @@ pub(super) async fn update(
     let id = tables::store_id(space).await?;
     let began = space.now();
     let write = move || {
-        let last = match engine {
+        let update = match engine {
             Engine::Local(local) => backup.update_from_local(&local)?,
             Engine::Other(engine) => backup.update_from(&*engine, id.into(), &Handle::current())?,
         };
-        Ok((backup, last.revision))
+        Ok((backup, update))
     };
-    let (backup, revision) = blocking(write).await?;
-    Ok(Taken { revision, missing: copy_payloads(space, backup, client).await?, began })
+    let (backup, update) = blocking(write).await?;
+    let backup = Arc::new(backup);
+    let missing = copy_payloads(space, Arc::clone(&backup), client).await?;
+    let last = blocking(move || Ok(update.commit(backup.disk())?)).await?;
+    Ok(Taken { revision: last.revision, missing, began })
 }
 
 async fn copy_payloads(
     space: &Space,
-    backup: Backup,
+    backup: Arc<Backup>,
     client: &Client,
 ) -> Result<Option<Missing>, Error> {
     let wanted = stored_blobs(space).await?;
@@ -140,7 +143,7 @@ pub async fn to_folder(
         let revision = space.engine().checkpoint(folder).await.map_err(StoreFault::from)?;
         Ok(Taken {
             revision,
-            missing: copy_payloads(space, Backup::lock(folder)?, client).await?,
+            missing: copy_payloads(space, Arc::new(Backup::lock(folder)?), client).await?,
             began,
         })
     };

@@ -3,7 +3,7 @@
 use super::{Engines, block_on, database_seal};
 use crate::{
     identity::seal_file,
-    settings::node::{IdentitySource, NodeSettings},
+    settings::node::{IdentitySource, NodeSettings, StoreDatabase},
 };
 use outrigger_connectors::postgres;
 use outrigger_engine_postgres::{self as postgres_engine, Postgres};
@@ -11,6 +11,8 @@ use outrigger_engine_remote::{Opened as Engine, Refused, ShareError, Shared};
 use outrigger_kernel::{World, markers::Marker};
 use outrigger_keyspace::Space;
 use std::{
+    fs::DirBuilder,
+    os::unix::fs::DirBuilderExt,
     path::Path,
     sync::{
         Arc, Mutex, PoisonError,
@@ -77,6 +79,27 @@ impl Engines {
         started.store(true, Ordering::Relaxed);
         shared
     }
+}
+
+/// Claims the database for a command.
+pub(super) async fn claim(
+    database: &StoreDatabase,
+    world: Arc<dyn World>,
+) -> Result<Arc<Shared>, ShareError> {
+    let server =
+        postgres::Server::read(&database.url).map_err(|error| ShareError::Failed(error.into()))?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&database.folder)
+        .map_err(|error| ShareError::Failed(error.into()))?;
+    let given = Arc::clone(&world);
+    let open = move || {
+        let server = server.clone();
+        let world = Arc::clone(&given);
+        block_on(async move { open_postgres(&server, false, &world).await })?
+    };
+    Shared::open(&database.folder, world, open).await
 }
 
 pub(super) fn connector(

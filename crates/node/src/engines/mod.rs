@@ -21,7 +21,7 @@ use super::{
 use crate::{
     settings::{
         cluster::ClusterSettings,
-        node::{DataLocation, NodeSettings, StoreHost},
+        node::{DataLocation, NodeSettings, StoreDatabase, StoreHost},
     },
     topic_tail,
 };
@@ -511,6 +511,24 @@ pub async fn follow(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>,
     followed.map_err(|error| {
         not_joined("in PostgreSQL", &error).help("run this on the machine whose runtime holds the database, not on a standby; start one if none runs")
     })
+}
+
+/// Like [`follow`], but claims the database if no runtime holds it.
+pub async fn share_database(
+    database: &StoreDatabase,
+    world: Arc<dyn World>,
+) -> Result<Arc<Shared>, Failure> {
+    // A command that follows never takes over, which would keep the standbys out.
+    let followed = follow(&database.folder, Arc::clone(&world)).await;
+    #[cfg(feature = "postgres")]
+    if followed.is_err() {
+        let claimed = database::claim(database, world).await;
+        return claimed.map_err(|error| {
+            not_joined("in PostgreSQL", &error)
+                .help("if a runtime holds the database, run this on its machine")
+        });
+    }
+    followed
 }
 
 fn not_joined(store: &str, error: &ShareError) -> Failure {

@@ -122,7 +122,7 @@ pub(super) async fn verify(args: VerifyArgs, context: Context) -> Outcome {
         None => args.data.folder(&context)?.display().to_string(),
     };
     let verified = match args.key.source(&location, WHAT, &context)? {
-        Source::Folder(folder) if folder.join("FORMAT").exists() => {
+        Source::Folder(folder) if folder.join(backups::FORMAT_FILE).exists() => {
             store::verify(&folder).map(|it| (it, 0)).map_err(Error::from)
         }
         source => source.verify().await,

@@ -16,7 +16,7 @@ use std::{process::ExitCode, time::Duration};
 
 /// A store that is less ahead is right again within ten minutes.
 const AHEAD_MAX: Duration = Duration::from_secs(60);
-const REWIND: &str = "if this machine's clock is right: stop the apps, run `outrigger backup DIR`, and use the store of `outrigger restore DIR --rewind-clock --resume`";
+const REWIND: &str = "if this machine's clock is right: stop the runtimes of all apps, run `outrigger backup DIR`, and use the store of `outrigger restore DIR --rewind-clock --resume`";
 
 /// Show the store's time, and repair timers that a wrong clock has set.
 #[derive(Debug, clap::Args)]
@@ -44,7 +44,7 @@ pub(super) async fn run(ClockArgs { subcommand }: ClockArgs, context: Context) -
                 output::time(store.0),
                 store.since(own).as_secs()
             );
-            return Err(Failure::new("OUTR-0036", Exit::Failed, what).help(REWIND));
+            return Err(Failure::new("OUTR-0041", Exit::Failed, what).help(REWIND));
         }
         let ahead_ms = store.0.cast_signed() - own.0.cast_signed();
         let mut shown = json!({ "storeTime": output::time(store.0), "machineTime": output::time(own.0), "storeAheadMs": ahead_ms });

@@ -12,7 +12,7 @@ use outrigger_command::{
 };
 use outrigger_engine_local::Goal;
 use outrigger_kernel::Wall;
-use outrigger_node::backups::{RestoreOptions, Staged};
+use outrigger_node::backups::{RestoreOptions, Source, Staged};
 use serde_json::json;
 use std::{
     fs::{self, DirBuilder},
@@ -43,7 +43,7 @@ pub(super) struct RestoreArgs {
     /// Hold all outgoing work until `outrigger restored release`, for a drill or an inspection.
     #[arg(long)]
     hold: bool,
-    /// Let the work in progress go on without an operator. Only if no app has run since the backup, as in a planned move.
+    /// Let the work in progress go on without an operator. Only if no runtime has run since the backup, as in a planned move.
     #[arg(long)]
     resume: bool,
     /// Set the store's time back to this machine's clock, if it is ahead.
@@ -83,6 +83,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     options.rewinds = args.rewind_clock;
     options.payloads_to = args.payloads_to;
     let source = args.key.source(&args.location, WHAT, &context)?;
+    let is_archive = matches!(source, Source::Archive(_));
     let stage = async |folder| {
         source
             .stage(goal, options, folder, client(&context))
@@ -115,6 +116,11 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
         output::note(&format!(
             "work that was in progress waits for your decision ({unfinished}): `outrigger restored list`"
         ));
+    }
+    if is_archive {
+        output::note(
+            "give the restored store a new location for its backups: this one stays that of the old store",
+        );
     }
     if args.hold {
         output::note("no work goes out until `outrigger restored release`");

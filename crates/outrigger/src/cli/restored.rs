@@ -15,10 +15,12 @@ use outrigger_server::{
     recovery::{Recovery, Ruling, Unfinished},
 };
 use serde_json::{Value, json};
-use std::process::ExitCode;
+use std::{collections::BTreeSet, process::ExitCode};
 
 /// How many rulings are applied at once.
 const CONCURRENCY: usize = 32;
+/// The kind that `--all` leaves out, since its participants have to be settled by hand first.
+const LOST: &str = "lost-transactions";
 
 /// Decide what becomes of the work that was in progress when a restored backup was taken.
 #[derive(Debug, clap::Args)]
@@ -47,14 +49,14 @@ struct Selection {
     /// Only those with these ids.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    /// All that match the filters.
+    /// All that match the filters; lost-transactions only with --kind.
     #[arg(long, conflicts_with = "ids")]
     all: bool,
     /// Only those of this app; NAMESPACE/ID outside the default namespace.
     #[arg(long, short = 'a', value_name = "ID")]
     app_id: Option<String>,
     /// Only those of this kind.
-    #[arg(long, value_parser = ["saga", "workflow", "transaction", "lost-transactions"])]
+    #[arg(long, value_parser = ["saga", "workflow", "transaction", LOST])]
     kind: Option<String>,
     /// Only the instances of this saga or workflow.
     #[arg(long)]
@@ -117,6 +119,22 @@ async fn release(space: &Space, format: OutputFormat, context: &Context) -> Outc
     Ok(ExitCode::SUCCESS)
 }
 
+/// A completed instance has no result, so its parent must not go on.
+fn refuse_lone_children(found: &[(&dyn Recovery, Unfinished)]) -> Result<(), Failure> {
+    let selected = BTreeSet::from_iter(found.iter().map(|(_, work)| (&work.app, &work.id)));
+    for (_, work) in found {
+        if let Some((app, parent)) = &work.parent
+            && !selected.contains(&(app, parent))
+        {
+            let what =
+                format!("{parent} of {app} waits for the result of {}, which is lost", work.id);
+            return Err(Failure::new("OUTR-0001", Exit::Usage, what)
+                .help("complete both together, or resume both"));
+        }
+    }
+    Ok(())
+}
+
 impl Selection {
     fn matches(&self, work: &Unfinished) -> bool {
         let filters =
@@ -143,7 +161,13 @@ impl Selection {
         if self.ids.is_empty() && !self.all {
             return Err(Failure::new("OUTR-0001", Exit::Usage, "name the ids, or give --all"));
         }
-        let found = self.find(space).await?;
+        let mut found = self.find(space).await?;
+        if self.all && self.kind.is_none() {
+            found.retain(|(_, work)| work.kind != LOST);
+        }
+        if ruling == Ruling::Complete {
+            refuse_lone_children(&found)?;
+        }
         for id in &self.ids {
             let failure = match found.iter().filter(|(_, work)| work.id == *id).count() {
                 1 => continue,

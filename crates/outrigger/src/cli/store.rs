@@ -6,7 +6,10 @@ use outrigger_command::{
     output::OutputArgs,
 };
 use outrigger_keyspace::Space;
-use outrigger_node::settings::{data_dir, flags::Flags, node::StoreDatabase};
+use outrigger_node::{
+    backups::FORMAT_FILE,
+    settings::{data_dir, flags::Flags, node::StoreDatabase},
+};
 use std::{path::PathBuf, time::Duration};
 
 /// How long a runtime that takes the folder over from this process waits for the handover.
@@ -43,7 +46,7 @@ impl DataArgs {
     ) -> Result<Option<StoreDatabase>, Failure> {
         let (layers, _) = Flags::default().layers_in(context)?;
         let folder = self.folder(context)?;
-        if self.data_dir.is_some() && folder.join("FORMAT").exists() {
+        if self.data_dir.is_some() && folder.join(FORMAT_FILE).exists() {
             return Ok(None);
         }
         let database = StoreDatabase::of(&layers, &context.environment).transpose()?;
@@ -58,11 +61,11 @@ impl DataArgs {
     ) -> Result<T, Failure> {
         let shared = match self.held_database(context)? {
             Some(database) => {
-                outrigger_node::follow(&database.folder, context.world.clone()).await?
+                outrigger_node::share_database(&database, context.world.clone()).await?
             }
             None => {
                 let folder = self.folder(context)?;
-                if !folder.join("FORMAT").exists() {
+                if !folder.join(FORMAT_FILE).exists() {
                     let what = format!("there is no data in {}", folder.display());
                     return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
                         .help("run this where the store is, and name its folder with --data-dir"));

@@ -86,7 +86,8 @@ fn wrong_clock(host: &Host) -> Option<ListedProblem> {
     }
     let side = if own > store { "ahead of" } else { "behind" };
     let what = format!(
-        "the clock of a host is {:.0} s {side} the store's time",
+        "the clock of the host {} is {:.0} s {side} the store's time",
+        nix::unistd::gethostname().unwrap_or_default().display(),
         own.distance(store).as_secs_f64()
     );
     let cause = "Outrigger goes by the store's time: synchronise the host with NTP, or if its clock is right, check the store's";

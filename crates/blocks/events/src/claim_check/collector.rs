@@ -55,13 +55,21 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
         (range, any) = (range.after(&last.key), true);
         let (mut names, mut marks, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
         let pinned_after = pins::pinned_after(&*snapshot).await?;
+        let location = store.location();
+        let mut relocations = Vec::new();
         for entry in page.entries {
             let (_, name) = BLOBS.decode_key(&entry.key)?;
-            let started = Wall(Upload::decode_record(entry.value.bytes)?.started_at_ms);
+            let upload = Upload::decode_record(entry.value.bytes)?;
+            let started = Wall(upload.started_at_ms);
             if is_referenced(&*snapshot, &name, pinned_after)
                 .await?
                 .unwrap_or(now.since(started) < ORPHAN_AGE)
             {
+                // Backups need the location. Earlier releases did not record it, and the blobs may have been moved.
+                if upload.location != location {
+                    let value = Upload { location: location.clone(), ..upload }.encode_record();
+                    relocations.push(Write::Put { key: entry.key, value, expires_at: None });
+                }
                 continue;
             }
             let (key, value) = (entry.key, Upload::default().encode_record());
@@ -71,6 +79,9 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
             names.push(name);
         }
         drop(snapshot);
+        if !relocations.is_empty() {
+            space.write_making_room(relocations).await?;
+        }
         if names.is_empty() {
             world.sleep(world.mono().since(begun) * PAUSE_FACTOR).await;
             continue;

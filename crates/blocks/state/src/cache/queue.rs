@@ -57,6 +57,8 @@ impl QueueChoice {
         name == self.key.2 || place.is_some() && place == self.place
     }
 
+    /// In order of preference: the queue that this cache has chosen before; that of its own name, if an earlier release has used it; the
+    /// queue of a removed cache of the same store; a new one.
     async fn choose(&self, snapshot: &dyn Snapshot) -> Result<String, StoreFault> {
         let (app, own, store) = &self.key;
         let known =
@@ -69,11 +71,11 @@ impl QueueChoice {
             return Ok(row.value.name.clone());
         }
         // A cache of another store may have inherited the queue of this name.
-        let is_taken = |queue: &str| {
+        let is_a_siblings = |queue: &str| {
             other.iter().any(|it| it.value.name == queue && self.siblings.contains(&it.key.1))
         };
         let mut used = Scan::new(snapshot, &WRITTEN, WRITTEN.range(&(app.clone(),))).rows().await?;
-        used.retain(|it| !is_taken(&it.key.1) && !self.siblings.contains(&it.key.1));
+        used.retain(|it| !is_a_siblings(&it.key.1) && !self.siblings.contains(&it.key.1));
         if used.iter().any(|it| it.key.1 == *own) {
             return Ok(own.clone());
         }
@@ -84,14 +86,14 @@ impl QueueChoice {
             }
         }
         // A predecessor may have no write to show yet.
-        let is_free = |queue: &str| other.iter().all(|it| it.value.name != queue);
+        let has_no_other_store = |queue: &str| other.iter().all(|it| it.value.name != queue);
         let predecessor = same
             .iter()
-            .filter(|it| !self.siblings.contains(&it.key.1) && is_free(&it.value.name))
+            .filter(|it| !self.siblings.contains(&it.key.1) && has_no_other_store(&it.value.name))
             .max_by_key(|it| it.revision);
         Ok(match predecessor {
             Some(row) => row.value.name.clone(),
-            None if is_taken(own) => format!("{own}@{store}"),
+            None if is_a_siblings(own) => format!("{own}@{store}"),
             None => own.clone(),
         })
     }

@@ -202,19 +202,23 @@ async fn get(
     let app = named
         .and_then(|it| it.split_once('.'))
         .map_or(app, |(id, namespace)| storage_name(namespace, id));
-    if let Some(found) = coordinator.get(&app, checked(&id)?).await.map_err(store_fault)? {
-        return Ok(Json(found.into()));
+    let found = coordinator.get(&app, checked(&id)?).await.map_err(store_fault)?;
+    let identity = coordinator.identity(&app).await.map_err(store_fault)?;
+    let lost_after_ms = identity.as_ref().and_then(|it| it.lost_after_ms);
+    let unknown = || Fault::new(&codes::UNKNOWN, format!("the transaction {id} {AFTER_RESTORE}"));
+    match (found, named) {
+        // It may be the retry of a lost transaction with that id, which is the one that a participant asks about.
+        (Some(found), Some(_)) if lost_after_ms.is_some_and(|ms| found.began_ms > ms) => {
+            Err(unknown())
+        }
+        (Some(found), _) => Ok(Json(found.into())),
+        // A participant takes 404 for an abort, so it must not get that from the wrong store, or from one that has lost records.
+        (None, Some(named)) if identity.is_none() => Err(malformed(&format!(
+            "{named} has coordinated no transaction with this runtime's store"
+        ))),
+        (None, _) if lost_after_ms.is_some() => Err(unknown()),
+        (None, _) => Err(not_found(&id)),
     }
-    // A participant takes 404 for an abort, so it must not get that from the wrong store, or from one that has lost records.
-    Err(match (coordinator.identity(&app).await.map_err(store_fault)?, named) {
-        (None, Some(named)) => {
-            malformed(&format!("{named} has coordinated no transaction with this runtime's store"))
-        }
-        (Some(identity), _) if identity.lost_after_ms.is_some() => {
-            Fault::new(&codes::UNKNOWN, format!("the transaction {id} {AFTER_RESTORE}"))
-        }
-        _ => not_found(&id),
-    })
 }
 
 async fn forget(

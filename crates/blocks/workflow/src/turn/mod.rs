@@ -199,6 +199,7 @@ pub(crate) fn control(
     // A worker that can run it may have connected during the suspension.
     record.is_stalled &= record.is_suspended;
     record.withdraw(TURN);
+    events.extend(record.take_suspension(context.now_us));
     events.push(event);
     Turn::without_worker(context, record, events).restart_clock(context.now_us)
 }

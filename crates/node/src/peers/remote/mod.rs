@@ -190,7 +190,7 @@ impl RemoteStore {
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
         let (given, mut renewing) = (host.addresses.clone(), None);
-        let expiry = token::of_cluster(host, &*world)?;
+        let expiry = token::of_cluster(host);
         let (mut hosts, direct) = if let Some(secret) = &host.secret {
             (StoreHosts::cluster(given, secret, Arc::clone(&world))?, cluster_tls(secret)?)
         } else {
@@ -203,7 +203,16 @@ impl RemoteStore {
         hosts.folder = Some(host.folder.clone());
         let place = (hosts, direct, String::new());
         let store = Self::new(place, expiry.clone(), own.proxies(), refused_sockets, world);
-        let attached = store.attach_at_start(host, own).await?;
+        let attached = store.attach_at_start(host, own).await;
+        // This host's clock may be wrong, so it judges the token only if no node has accepted that.
+        if let Some(credential) = &expiry
+            && !matches!(attached, Ok(Some(_)))
+        {
+            credential
+                .check_expiry(store.world.wall())
+                .map_err(|refused| io::Error::other(refused.explained()))?;
+        }
+        let attached = attached?;
         let (engine, stop) = (SocketPath::of_folder(folder).listen()?, &store.stop);
         store.spawn(
             "store of another host",

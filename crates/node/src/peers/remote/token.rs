@@ -12,26 +12,19 @@ use std::{io, sync::Arc, time::Duration};
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long before the expiry the daily warnings begin.
 const WARN_BEFORE: Duration = Duration::from_secs(14 * DAY.as_secs());
+/// A runtime that has reached its store knows the store's time by then.
+const TIME_KNOWN_AFTER: Duration = Duration::from_secs(1);
 
 /// The credential in the host token that `host` is used with, if it is a cluster and there is one.
-///
-/// # Errors
-/// When it has expired.
-pub(super) fn of_cluster(
-    host: &StoreHost,
-    world: &dyn World,
-) -> io::Result<Option<HostCredential>> {
-    let Some(Credentials::Host(key)) = &host.secret else { return Ok(None) };
-    let credential = HostCredential::of(&key.certificate);
-    let checked =
-        credential.iter().try_for_each(|credential| credential.check_expiry(world.wall()));
-    checked.map_err(|refused| io::Error::other(refused.explained()))?;
-    Ok(credential)
+pub(super) fn of_cluster(host: &StoreHost) -> Option<HostCredential> {
+    let Some(Credentials::Host(key)) = &host.secret else { return None };
+    HostCredential::of(&key.certificate)
 }
 
 /// Warns daily before `credential` expires, and returns when it has.
 pub(super) async fn warn_of_expiry(credential: Option<HostCredential>, world: Arc<dyn World>) {
     let Some(credential) = credential else { return };
+    world.sleep(TIME_KNOWN_AFTER).await;
     loop {
         if let Err(refused) = credential.check_expiry(world.wall()) {
             return tracing::error!("this runtime cannot use its store: {}", refused.explained());

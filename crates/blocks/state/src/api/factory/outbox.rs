@@ -89,7 +89,8 @@ pub(super) fn start(
     }
     if let AnyStore::External(store) = &state.store {
         let queue = adopts.filter(|it| !it.is_embedded).map_or(name, |it| &it.name);
-        outbox.publisher = Some(OutboxPublisher::start(
+        outbox.publisher = Some(OutboxPublisher::start_when_released(
+            assembly.runtime.space(Backend::Engine).ok(),
             (Arc::clone(store), state.encryption.clone()),
             (broker, topic.to_owned()),
             (assembly.namespace, assembly.app_id, queue),

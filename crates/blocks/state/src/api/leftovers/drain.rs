@@ -125,17 +125,13 @@ async fn attempt<E, F: Future<Output = Result<bool, E>>>(
     within(world, Deadline::after(world, ATTEMPT), draining).await.unwrap_or_default();
 }
 
-/// The broker of that name. If it has been renamed too, the one to which an outbox now publishes the topic.
+/// The broker of that name, unless it would lose the events.
 fn broker_of(destination: &Destination, components: &Components) -> Option<AnyBroker> {
-    let outboxes = components.of::<StateComponent>().values().filter_map(|it| it.outbox.as_ref());
-    let successors = outboxes.filter(|it| it.topic == destination.topic).map(|it| &it.pubsub);
-    let keeps_events = |name: &&String| {
-        components
-            .registered
-            .iter()
-            .any(|it| it.name == **name && it.type_name != "pubsub.in-memory")
-    };
-    let name = [&destination.pubsub].into_iter().chain(successors).find(keeps_events)?;
+    let name = &destination.pubsub;
+    components
+        .registered
+        .iter()
+        .find(|it| it.name == *name && it.type_name != "pubsub.in-memory")?;
     Some(components.of::<PubsubComponent>().get(name)?.broker.clone())
 }
 

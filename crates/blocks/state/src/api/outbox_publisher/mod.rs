@@ -127,6 +127,18 @@ impl OutboxPublisher {
     /// it knows as `component`. That includes events that ended publishers have left there.
     #[must_use]
     pub fn start(
+        source: (Arc<dyn ExternalStore>, Encryption),
+        destination: (AnyBroker, String),
+        names: (&str, &str, &str),
+        key_prefix: &KeyPrefix,
+        world: Arc<dyn World>,
+    ) -> Self {
+        Self::start_when_released(None, source, destination, names, key_prefix, world)
+    }
+
+    /// The same, but it publishes nothing while the runtime's `own_store` is on hold.
+    pub(super) fn start_when_released(
+        own_store: Option<Space>,
         (store, encryption): (Arc<dyn ExternalStore>, Encryption),
         (broker, topic): (AnyBroker, String),
         (namespace, app, component): (&str, &str, &str),
@@ -153,7 +165,7 @@ impl OutboxPublisher {
             closing: CancellationToken::new(),
             closed: CancellationToken::new(),
         });
-        let task = task::run(Arc::clone(&shared), broker, topic);
+        let task = task::run(Arc::clone(&shared), broker, topic, own_store);
         drop(shared.world.spawn("outbox publisher", Box::pin(task)));
         Self(shared)
     }

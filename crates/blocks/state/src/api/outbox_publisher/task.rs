@@ -14,7 +14,7 @@ use crate::{Change, GetError, Item, Listed};
 use futures_util::future::join_all;
 use outrigger_events::{AnyBroker, StoredIn};
 use outrigger_kernel::{Deadline, Mono, Wall, markers::Marker, within};
-use outrigger_keyspace::StoreFault;
+use outrigger_keyspace::{Hold, Space, StoreFault};
 use outrigger_work::Pauses;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -66,8 +66,18 @@ struct Task<'a> {
 struct GaveUp;
 
 /// Runs until the publisher is closed.
-pub(super) async fn run(shared: Arc<Shared>, broker: AnyBroker, topic: String) {
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    broker: AnyBroker,
+    topic: String,
+    own_store: Option<Space>,
+) {
     let _running = shared.closed.clone().drop_guard();
+    if let Some(held) = own_store.filter(|it| it.hold() == Hold::Held)
+        && shared.closing.run_until_cancelled(held.until_released()).await.is_none()
+    {
+        return;
+    }
     let is_drained = tokio::select! {
         biased;
         never = shared.watch_shards() => match never {},
@@ -329,11 +339,13 @@ impl Task<'_> {
                 }
                 let is_own = owner == id && !self.shared.backlog().known.contains(&key);
                 let is_orphan = members.is_led_by(id) && !members.has(owner);
-                if is_own && time <= newest || is_orphan && world.wall().since(time) >= GRACE {
+                // A record from the future was written before a wrong clock was corrected.
+                let is_recent = world.wall().distance(time) < GRACE;
+                if is_own && time <= newest || is_orphan && !is_recent {
                     found.insert(key, owner);
                 } else {
                     if owner != id
-                        && time <= started
+                        && (time <= started || time > world.wall().plus(GRACE))
                         && inherited.len() < SORTED_MAX
                         && let Some(record) = record()
                     {

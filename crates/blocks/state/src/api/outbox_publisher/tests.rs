@@ -357,6 +357,20 @@ async fn a_restart_keeps_the_order_of_a_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_record_from_a_clock_that_was_ahead_is_published_first() {
+    let systems = Systems::new(0);
+    let (first, link) = systems.start(true);
+    systems.after(5).await;
+    first.0.backlog().newest.0 += 86_400_000;
+    systems.commit(&first, ("k", "0"), false).await;
+    link.is_dead.store(true, Ordering::Relaxed);
+    drop(first);
+    let (second, _) = systems.start(true);
+    systems.commit(&second, ("k", "1"), true).await;
+    assert_eq!(systems.after(15).await, ["0", "1"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn encrypted_events_wait_for_a_publisher_that_has_their_key() {
     let systems = Systems::new(0);
     let key = |name: &str| EncryptionKey::from_hex(name, &name.repeat(32));
