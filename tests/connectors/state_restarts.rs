@@ -253,7 +253,7 @@ fn a_held_store_leaves_the_outbox_of_an_external_store_alone() -> Result<()> {
     // Longer than a publisher leaves the records of another one alone.
     std::thread::sleep(std::time::Duration::from_secs(8));
     ensure!(published(&system.broker).is_empty());
-    outrigger(&format!("restored release --data-dir {root}/new"), &[])?;
+    outrigger(&format!("restored release --take-over --data-dir {root}/new"), &[])?;
     system.until_published();
     Ok(())
 }

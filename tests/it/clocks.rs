@@ -111,3 +111,16 @@ fn a_store_that_has_run_ahead_is_set_back() -> Result<()> {
     until_shown(&node, "/v1.0/workflows/dapr/first", "COMPLETED");
     Ok(())
 }
+
+#[test]
+fn a_takeover_during_a_step_keeps_the_time() -> Result<()> {
+    let clock = Clock::ahead(0)?;
+    let shop = Shop::start()?;
+    let mut holder = clock.times(Start::sidecar("holder")).ready()?;
+    let node = clock.times(shop.sidecar("1h")).data(&holder.data).ready()?;
+    begin(&node)?;
+    clock.set(YEAR)?;
+    assert_on_time(&shop, &node)?;
+    holder.stop()?;
+    assert_on_time(&shop, &node)
+}

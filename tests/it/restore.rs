@@ -9,7 +9,7 @@ use outrigger_tests::{
     wait,
 };
 use serde_json::json;
-use std::{fs, thread, time::Duration};
+use std::{fs, process::Command, thread, time::Duration};
 
 #[test]
 fn work_in_progress_waits_for_an_operator() -> Result<()> {
@@ -46,9 +46,8 @@ fn work_in_progress_waits_for_an_operator() -> Result<()> {
     }
     ensure!(command("restored undo").is_err() && command("restored resume transfer").is_err());
     command("restored complete shipped transfer")?;
-    command("restored resume open")?;
-    command("restored undo --all")?;
-    command("restored undo lost-transactions")?;
+    command("restored resume --all")?;
+    command("restored undo unwanted lost-transactions")?;
     until_shown(&node, "/v1.0/workflows/dapr/unwanted", "FAILED");
     approve(&node, "open")?;
     for id in ["open", "shipped"] {
@@ -97,7 +96,7 @@ fn a_held_store_sends_nothing_and_has_its_payloads() -> Result<()> {
     until_shown(&node, "/v1.0-alpha1/problems", "store-on-hold");
     thread::sleep(Duration::from_secs(2));
     assert_eq!(["/on/news", "/job/once"].map(|path| shop.calls(path)), [0, 0]);
-    outrigger(&format!("restored release --data-dir {root}/new"), &[])?;
+    outrigger(&format!("restored release --take-over --data-dir {root}/new"), &[])?;
     ensure!(shop.0.wait_for("/on/news", 1)[0]["data"] == scan);
     drop(shop.0.wait_for("/job/once", 1));
     Ok(())
@@ -166,5 +165,34 @@ fn a_lost_file_is_replaced_and_a_restored_store_needs_its_own_location() -> Resu
     until_good();
     outrigger(&format!("restore {root}/archive --data-dir {root}/drill"), &[])?;
     until_shown(&start("drill")?, "/v1.0-alpha1/problems", "backups of another store");
+    Ok(())
+}
+
+#[test]
+fn a_copy_of_the_data_folder_that_is_behind_its_backups_adds_none() -> Result<()> {
+    let folder = Folder::new("copy")?;
+    let root = folder.path().display();
+    let start = || {
+        Start::sidecar("shop")
+            .flag("--backup-to", &format!("{root}/archive"))
+            .data(&folder.join("data"))
+    };
+    let mut node = start().ready()?;
+    wait::eventually("a backup", || outrigger(&format!("verify {root}/archive"), &[]).ok());
+    node.stop()?;
+    ensure!(
+        Command::new("cp")
+            .args(["-a", "data", "copy"])
+            .current_dir(folder.path())
+            .status()?
+            .success()
+    );
+    let node = start().ready()?;
+    for count in 0..20 {
+        post(&node, "/v1.0/state/statestore", &json!([{"key": "count", "value": count}]))?;
+    }
+    let back_up = |data| outrigger(&format!("backup {root}/archive --data-dir {root}/{data}"), &[]);
+    back_up("data")?;
+    ensure!(back_up("copy").unwrap_err().to_string().contains("older copy"));
     Ok(())
 }

@@ -218,3 +218,11 @@ pub(crate) fn commit_id_cutoff(time: Wall) -> i64 {
     let kept = outrigger_keyspace::limits::COMMIT_ID_AGE_MAX.as_millis();
     ms(Wall(time.0.saturating_sub(2 * u64::try_from(kept).unwrap_or(0))))
 }
+
+/// Whether the database has a store. Opening it would create one.
+///
+/// # Errors
+/// When the database cannot be read.
+pub async fn has_store(connect: &Connect, world: &dyn World) -> Result<bool, OpenError> {
+    Ok(schema::has_table(&connection::open(connect, world).await?, "outrigger_head").await?)
+}

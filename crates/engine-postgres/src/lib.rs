@@ -35,10 +35,10 @@ mod replication;
 mod schema;
 mod standbys;
 
-pub use holder::OpenError;
+pub use holder::{OpenError, has_store};
 pub use import::{ImportError, import};
 pub use replication::{Replication, Standby};
-pub use standbys::{announce_standby, has_standby};
+pub use standbys::{STANDBY_INTERVAL, announce_standby, has_standby};
 
 use clock::Clock;
 use committer::{Committer, Request};

@@ -2,6 +2,10 @@
 
 use crate::{Connect, OpenError, connection, schema};
 use outrigger_kernel::World;
+use std::time::Duration;
+
+/// How often a standby announces itself. `IS_RECENT` lets it miss one turn.
+pub const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
 
 const CREATE: &str =
     "CREATE TABLE IF NOT EXISTS outrigger_standby (id int PRIMARY KEY, seen timestamptz NOT NULL)";
@@ -9,7 +13,7 @@ const ANNOUNCE: &str = "BEGIN; SET LOCAL synchronous_commit = off;
 INSERT INTO outrigger_standby VALUES (1, now()) ON CONFLICT (id) DO UPDATE SET seen = excluded.seen; COMMIT";
 const IS_RECENT: &str = "SELECT FROM outrigger_standby WHERE seen > now() - interval '12 seconds'";
 
-/// Says that this runtime is ready. Call it every five seconds.
+/// Says that this runtime is ready. Call it at each [`STANDBY_INTERVAL`].
 ///
 /// # Errors
 /// When the database cannot be written.

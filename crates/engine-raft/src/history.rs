@@ -63,7 +63,8 @@ impl Cluster {
     /// Drops old entries from memory; returns `true` if there were none to drop. A node that needs them gets a
     /// snapshot.
     pub(crate) async fn purge(&self, old_revision: u64) -> bool {
-        let (log, kept) = (&self.machine.log, self.options.log_bytes_kept);
+        let log = &self.machine.log;
+        let kept = self.options.log_bytes_kept;
         let unwanted = log.index_before(old_revision.min(self.backed_up.load(Relaxed)));
         let Some(mut last) = log.excess(kept).max(unwanted) else { return true };
         let slowest = self

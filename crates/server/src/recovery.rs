@@ -5,6 +5,9 @@ use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use std::future::ready;
 
+/// The kind and the id that stand for all transactions of an app that began after the backup.
+pub const LOST: &str = "lost-transactions";
+
 /// Work that was in progress at the time of a backup, and that waits for an operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -21,13 +24,15 @@ pub struct Unfinished {
     pub began: Wall,
     /// The app and the id of the work that waits for its result.
     pub parent: Option<(String, String)>,
+    /// Whether somebody had paused it.
+    pub was_paused: bool,
 }
 
 impl Unfinished {
     /// See the fields.
     #[must_use]
     pub fn new(kind: &'static str, app: &str, id: &str, name: String, began: Wall) -> Self {
-        Self { kind, app: app.to_owned(), id: id.to_owned(), name, began, parent: None }
+        Self { kind, app: app.to_owned(), id: id.to_owned(), name, began, ..Self::default() }
     }
 }
 

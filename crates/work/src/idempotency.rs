@@ -9,7 +9,7 @@
 //! A request whose effect is a commit of this key space needs no claim: it adds a [`Receipt`] to that commit. For any other,
 //! [`Keys::run`] commits a claim before it, and the response after it. A crash between the two leaves the outcome unknown.
 
-use crate::RETRY_DELAY;
+use crate::{AHEAD_MAX, RETRY_DELAY};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_keyspace::{
@@ -229,8 +229,14 @@ impl Keys {
     /// Reads an entry, and gives a claim that has expired its last lease.
     async fn inspect(&self, tx: &Tx, request: &Request, key: &Bytes) -> Step<Option<Entry>> {
         let (mut entry, now) = (self.read(tx, key).await?, self.space.now());
-        let has_expired = |it: &&mut Entry| it.holder != 0 && it.held_until_ms <= now.0;
-        if let Some(entry) = entry.as_mut().filter(has_expired).filter(|it| !it.is_suspected) {
+        let has_expired = |it: &Entry| !it.is_suspected && it.held_until_ms <= now.0;
+        // The store's time has been set back since.
+        let is_from_future =
+            |it: &Entry| Wall(it.held_until_ms).since(now) > self.lease + AHEAD_MAX;
+        if let Some(entry) = &mut entry
+            && entry.holder != 0
+            && (has_expired(entry) || is_from_future(entry))
+        {
             (entry.is_suspected, entry.held_until_ms) = (true, now.plus(self.lease).0);
             tx.write(self.put(request, key, entry));
         }

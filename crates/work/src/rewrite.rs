@@ -5,6 +5,9 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::{KeyTuple, Level, Record, Space, StoreFault, Table, TransactError, Tx};
 use std::time::Duration;
 
+/// A time that is further ahead of the store's comes from a wrong clock.
+pub const AHEAD_MAX: Duration = Duration::from_secs(60);
+
 const BATCH: Limit = Limit { rows: 250, bytes: 1 << 20 };
 const TIMEOUT: Duration = Duration::from_secs(30);
 

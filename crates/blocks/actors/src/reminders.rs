@@ -81,12 +81,12 @@ fn replace(tx: &Tx, key: &Key, old: Option<&Job>, new: Option<&Job>) {
     }
 }
 
-/// Works out the next time of the reminders that ran after `latest` again.
+/// Works out the next time of the reminders that were timed after `latest` again.
 pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
     let repair = |tx: &Tx, key: &Key, job: Job| {
-        replace(tx, key, Some(&job), Some(&job.clone().with_last_call_at(space.now())))
+        replace(tx, key, Some(&job), Some(&job.clone().timed_at(space.now())))
     };
-    outrigger_work::rewrite(space, &REMINDERS, |job| job.ran_after(latest), repair).await
+    outrigger_work::rewrite(space, &REMINDERS, |job| job.was_timed_after(latest), repair).await
 }
 
 /// The reminder `key` with its revision, if it is still due as `due` says.

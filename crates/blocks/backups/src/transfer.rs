@@ -10,7 +10,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 /// S3 allows 10,000 parts, so an object has 156 GiB at most.
 pub(crate) const PART_BYTES: usize = if cfg!(test) { 100_000 } else { 16 << 20 };
 /// A paced upload pauses for this multiple of the time that a part took to produce.
-const PAUSE_FACTOR: u32 = 10;
+const PAUSE_FACTOR: u32 = 20;
 const AGE_MAGIC: &[u8] = b"age-encryption.org/";
 
 /// The plain bytes of an object.

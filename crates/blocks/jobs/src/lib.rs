@@ -27,6 +27,7 @@ mod command;
 mod metrics;
 mod operations;
 mod progress;
+mod repair;
 mod runner;
 mod tables;
 #[cfg(test)]

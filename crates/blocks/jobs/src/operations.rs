@@ -300,12 +300,12 @@ impl fmt::Debug for Jobs {
     }
 }
 
-/// Works out the next time of the jobs that ran after `latest` again.
+/// Works out the next time of the jobs that were timed after `latest` again.
 pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
     let repair = |tx: &Tx, (app, name): &(String, String), job: Job| {
         let jobs = Jobs::new(space.clone(), app);
         jobs.remove(tx, name, &job);
-        jobs.put(tx, name, &job.with_last_call_at(space.now()));
+        jobs.put(tx, name, &job.timed_at(space.now()));
     };
-    outrigger_work::rewrite(space, &JOBS, |job| job.ran_after(latest), repair).await
+    outrigger_work::rewrite(space, &JOBS, |job| job.was_timed_after(latest), repair).await
 }

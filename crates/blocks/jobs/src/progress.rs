@@ -43,25 +43,6 @@ impl Job {
         self.lasts_until(next_ms).then_some(Wall(next_ms))
     }
 
-    /// Whether its last call has ended after `latest`, by a wrong clock.
-    #[must_use]
-    pub fn ran_after(&self, latest: Wall) -> bool {
-        self.last.as_ref().is_some_and(|last| last.ended_ms > latest.0)
-    }
-
-    /// The job as if that call had ended `now`.
-    #[must_use]
-    pub fn with_last_call_at(mut self, now: Wall) -> Self {
-        self.last.iter_mut().for_each(|last| last.ended_ms = now.0);
-        self.run = self.run.map(|run| Run { due_ms: now.0, started_ms: now.0, ..run });
-        self.claim.iter_mut().for_each(|claim| claim.since_ms = now.0);
-        let next = match (self.run, Schedule::parse(&self.schedule)) {
-            (None, Ok(schedule)) => schedule.after(now),
-            _ => None,
-        };
-        Self { next_ms: next.unwrap_or(now).0, ..self }
-    }
-
     /// The time of its row in the table of timers.
     pub(crate) fn timer_ms(&self) -> u64 {
         if self.claim.is_some() { RUNNING } else { self.next_ms }

@@ -10,14 +10,12 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_server::{
     FromStore,
-    recovery::{Recovery, Ruling, RulingError, Unfinished},
+    recovery::{LOST, Recovery, Ruling, RulingError, Unfinished},
 };
 use outrigger_work::{LEASE, Limit, Row, Scan, rewrite};
 
 /// The timer of a transaction that waits for an operator: the end of the year 9999.
 const NEVER_MS: u64 = 253_402_300_799_000;
-/// The kind and the id that stand for all transactions of an app that began after the backup.
-const LOST: &str = "lost-transactions";
 
 impl Transaction {
     pub(crate) fn waits_for_operator(&self) -> bool {

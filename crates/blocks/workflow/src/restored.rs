@@ -121,6 +121,7 @@ pub async fn unfinished(
             let mut work =
                 Unfinished::new(kind, app, id, instance.name, Wall(instance.created_us / 1_000));
             work.parent = parent;
+            work.was_paused = !instance.tags.contains_key(WAS_RUNNING);
             found.push(work);
         }
     }
@@ -177,15 +178,21 @@ impl From<WorkflowError> for RulingError {
     }
 }
 
-fn is_running(instance: &Instance) -> bool {
-    !instance.has_ended() && !instance.is_suspended
+/// One that is paused counts too: it may have been resumed and completed after the backup.
+fn can_be_stopped(instance: &Instance) -> bool {
+    !instance.has_ended() && !instance.is_stopped()
 }
 
 /// Moves the timers of the instances that have last changed after `latest`, as if that had been now.
 pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
     let repair = |tx: &Tx, (app, id): &(String, String), mut instance: Instance| {
         let keys = Keys::new(app, id);
+        let is_paused = instance.is_suspended;
         instance.stop_clock(tx, &keys, instance.updated_us);
+        if is_paused {
+            // Its timers move when somebody resumes it.
+            return;
+        }
         let resumption = unnumbered_event(
             space.now().0 * 1_000,
             EventType::ExecutionResumed(Default::default()),
@@ -193,7 +200,7 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
         let message = keys.enqueue_writes(&Message::new(&resumption, &instance.run));
         message.into_iter().chain([keys.notice_write()]).for_each(|write| tx.write(write));
     };
-    rewrite(space, &INSTANCES, |it| is_running(it) && it.updated_us / 1_000 > latest.0, repair)
+    rewrite(space, &INSTANCES, |it| can_be_stopped(it) && it.updated_us / 1_000 > latest.0, repair)
         .await
 }
 
@@ -205,9 +212,7 @@ impl Recovery for WorkflowBlock {
             let at_us = instance.updated_us.max(space.now().0 * 1_000);
             instance.stop_clock(tx, &Keys::new(app, id), at_us);
         };
-        // One that was paused may have been resumed and completed since.
-        let is_open = |it: &Instance| !it.has_ended() && !it.is_stopped();
-        Box::pin(async move { rewrite(space, &INSTANCES, is_open, stop).await.map(drop) })
+        Box::pin(async move { rewrite(space, &INSTANCES, can_be_stopped, stop).await.map(drop) })
     }
 
     fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {

@@ -6,6 +6,7 @@ use crate::{
     history,
     hub::Workflows,
     read::current_record,
+    restored::{moved, moved_by},
     tables::{Caller, INBOX, Instance, Keys, START_TIMER},
     time::{due, micros},
     turn::activity_of,
@@ -83,6 +84,17 @@ struct Open {
 }
 
 impl Open {
+    fn move_timers(&mut self, by_us: i64) {
+        for wait in self.waits.values_mut() {
+            if let Awaited::Timer(at)
+            | Awaited::Retry(at)
+            | Awaited::Event { until_us: Some(at), .. } = &mut wait.what
+            {
+                *at = moved(*at, by_us);
+            }
+        }
+    }
+
     fn apply(&mut self, event: HistoryEvent) {
         let (number, since_us) = (event.event_id, event.timestamp.as_ref().map_or(0, micros));
         if let Some(call) = activity_of(&event).and_then(|number| self.calls.remove(&number)) {
@@ -111,6 +123,9 @@ impl Open {
                     }
                     (_, at) => Awaited::Timer(at.unwrap_or(u64::MAX)),
                 }
+            }
+            Some(EventType::ExecutionResumed(it)) => {
+                return self.move_timers(moved_by(&it).unwrap_or_default());
             }
             Some(other) => return self.close(&other),
             None => return,

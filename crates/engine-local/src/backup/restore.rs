@@ -17,6 +17,7 @@ use crate::{
     store::{self, Location},
 };
 use bytes::Bytes;
+use jiff::Timestamp;
 use outrigger_kernel::{Wall, World, disk::Disk};
 use outrigger_keyspace::{
     Committed, Value,
@@ -183,20 +184,25 @@ pub(super) fn choose(parts: &[Part], goal: Goal) -> Result<&[Part], BackupError>
 }
 
 fn not_held(parts: &[Part], goal: Goal) -> BackupError {
+    let date =
+        |time: Wall| Timestamp::from_millisecond(time.0.cast_signed()).unwrap_or(Timestamp::MAX);
     let mut held: Vec<String> = Vec::new();
     for chain in parts.chunk_by(|_, next| next.kind == PartKind::Plans) {
         let [first, ..] = chain else { continue };
         let last = chain.last().unwrap_or(first).last;
         held.push(format!(
-            "revisions {} ({} ms) to {} ({} ms)",
-            first.last.revision, first.last.time.0, last.revision, last.time.0
+            "revisions {} ({}) to {} ({})",
+            first.last.revision,
+            date(first.last.time),
+            last.revision,
+            date(last.time)
         ));
     }
     let held = if held.is_empty() { "nothing".to_owned() } else { held.join(", and ") };
     let goal = match goal {
         Goal::Latest => "the latest commit".to_owned(),
         Goal::Revision(revision) => format!("revision {revision}"),
-        Goal::Time(time) => format!("the state at {} ms", time.0),
+        Goal::Time(time) => format!("the state at {}", date(time)),
     };
     BackupError::NotHeld { goal, held }
 }

@@ -5,6 +5,7 @@ mod restore;
 mod schedule;
 mod take;
 
+pub use outrigger_work::AHEAD_MAX;
 pub use restore::{FORMAT_FILE, RestoreOptions, Source, Staged, repair_times};
 pub(crate) use schedule::Schedule;
 pub use take::{Taken, to_archive, to_folder};
@@ -27,6 +28,11 @@ pub enum Error {
     /// The archive or a folder.
     #[error(transparent)]
     Io(#[from] io::Error),
+    /// The archive has commits that the store lacks.
+    #[error(
+        "it has the backups of another store, or this store is an older copy; restore them, or choose another location"
+    )]
+    Behind,
     /// The payloads cannot be put back into their claim check.
     #[error("the payloads of a claim check cannot be put back: {0}")]
     Payloads(io::Error),

@@ -13,18 +13,16 @@ use outrigger_events::stored_blobs;
 use outrigger_kernel::{Retimed, Wall, World};
 use outrigger_keyspace::{Committed, Space, StoreFault};
 use outrigger_server::Block;
+use outrigger_work::AHEAD_MAX;
 use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
 /// The file by which a folder has a store.
 pub const FORMAT_FILE: &str = "FORMAT";
-/// A time that is further ahead of the store's comes from a wrong clock.
-const AHEAD_MAX: Duration = Duration::from_secs(60);
 
 /// What is restored or verified.
 #[derive(Clone, Debug)]

@@ -14,7 +14,7 @@ use outrigger_backups::{
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_engine_local::{BackupError, Goal};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::Space;
 use outrigger_work::{LEASE, Slot, Slots, pins};
 use std::{sync::Arc, time::Duration};
@@ -114,7 +114,9 @@ impl Schedule {
             }
             let archive = self.archive.clone();
             let retention = self.settings.retention;
-            if let Err(error) = blocking(move || prune(&archive, retention)).await {
+            if let Err(error) =
+                blocking(move || prune(&archive, retention, full_interval.max(interval))).await
+            {
                 tracing::warn!(%error, "old backups could not be deleted");
             }
             tokio::select! {
@@ -216,12 +218,24 @@ impl Schedule {
     }
 }
 
-/// Deletes old generations. The `retention` counts from the last generation but one, so that a start after a long pause, or with a clock
-/// that is far ahead, deletes nothing.
-fn prune(archive: &Archive, retention: Duration) -> Result<(), Error> {
+/// The time before which backups are old, given when generations have `begun`, the newest first. A gap between two counts as `gap_max`
+/// at most, so that neither a long pause nor a clock that is far ahead outdates them.
+fn cutoff(begun: &[Wall], retention: Duration, gap_max: Duration) -> Option<Wall> {
+    let mut age = Duration::ZERO;
+    for [newer, older] in begun.array_windows() {
+        age += newer.since(*older).min(gap_max);
+        if age >= retention {
+            return Some(*older);
+        }
+    }
+    None
+}
+
+/// Deletes the generations that end before the [`cutoff`].
+fn prune(archive: &Archive, retention: Duration, gap_max: Duration) -> Result<(), Error> {
     let generations = archive.generations()?;
-    let [newest, previous, ..] = &generations[..] else { return Ok(()) };
-    let cutoff = previous.began().min(newest.began()).minus(retention);
+    let begun = Vec::from_iter(generations.iter().map(|it| it.began()));
+    let Some(cutoff) = cutoff(&begun, retention, gap_max) else { return Ok(()) };
     let mut kept = 0;
     for generation in generations {
         if kept >= GENERATIONS_MIN && generation.began() >= cutoff {
@@ -239,4 +253,12 @@ fn prune(archive: &Archive, retention: Duration) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+#[test]
+fn a_jump_of_the_clock_outdates_no_backup() {
+    let of = |begun: &[Wall]| cutoff(begun, Duration::from_millis(30), Duration::from_millis(10));
+    assert_eq!(of(&[50, 40, 30, 20, 10].map(Wall)), Some(Wall(20)));
+    assert_eq!(of(&[9_002, 9_001, 9_000, 20, 10].map(Wall)), None);
 }

@@ -6,10 +6,10 @@ use outrigger_backups::{
     payloads::{self, Missing},
     tables::{self, STATUS},
 };
-use outrigger_engine_local::{Backup, Local};
+use outrigger_engine_local::{Backup, Goal, Local};
 use outrigger_events::stored_blobs;
 use outrigger_kernel::{Deadline, Wall, within};
-use outrigger_keyspace::{KeySpace, Space, StoreFault};
+use outrigger_keyspace::{KeySpace, Level, Space, StoreFault};
 use outrigger_work::pins;
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
@@ -18,6 +18,8 @@ use tokio::runtime::Handle;
 pub(super) const PIN_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
 /// How long a command waits for its pin.
 const PINNED_WITHIN: Duration = Duration::from_secs(2);
+/// How many of the newest generations are searched for the highest revision.
+const OVERLAPPING_MAX: usize = 10;
 
 /// A backup that has been written.
 #[derive(Clone, Debug)]
@@ -48,9 +50,21 @@ pub(super) enum Engine {
 
 pub(super) async fn begin(space: &Space, archive: &Archive) -> Result<Arc<Generation>, Error> {
     let id = tables::store_id(space).await?;
-    let space = space.clone();
+    let listed = archive.clone();
+    let backed_up = blocking(move || {
+        let generations = listed.generations()?;
+        let ends = generations.iter().filter_map(|it| backup_in(it).reach(Goal::Latest).ok());
+        Ok(ends.take(OVERLAPPING_MAX).map(|last| last.revision).max())
+    })
+    .await?;
+    let revision = space.snapshot(Level::Linearizable).await.map_err(StoreFault::from)?.revision();
+    // A restore takes the highest revision.
+    if backed_up > Some(revision) {
+        return Err(Error::Behind);
+    }
+    let now = space.now();
     let archive = archive.clone();
-    blocking(move || Ok(archive.begin(id, space.engine().status().revision, space.now())?)).await
+    blocking(move || Ok(archive.begin(id, revision, now)?)).await
 }
 
 /// Brings `backup` up to date. The manifest comes last, so that an interruption leaves no event without its payload.

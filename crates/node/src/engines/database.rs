@@ -88,6 +88,10 @@ pub(super) async fn claim(
 ) -> Result<Arc<Shared>, ShareError> {
     let server =
         postgres::Server::read(&database.url).map_err(|error| ShareError::Failed(error.into()))?;
+    let has_store = postgres_engine::has_store(&connector(&server, &world), &*world).await;
+    if !has_store.map_err(|error| ShareError::Failed(error.into()))? {
+        return Err(ShareError::Failed(format!("there is no data in {}", server.place()).into()));
+    }
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)

@@ -5,10 +5,11 @@
 use super::{Engines, database::connector};
 use crate::{identity::seal_file, settings::node::DataLocation};
 use outrigger_connectors::postgres::Server;
-use outrigger_engine_postgres::{Connect, announce_standby, has_standby};
-use std::{future::pending, time::Duration};
+use outrigger_engine_postgres::{Connect, STANDBY_INTERVAL, announce_standby, has_standby};
+use std::future::pending;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+/// How often the holder looks for a standby. One that is started later is no reason to give way.
+const LOOKS: usize = 12;
 
 impl Engines {
     fn database(&self) -> Option<Connect> {
@@ -18,32 +19,34 @@ impl Engines {
 
     /// Tells the holder of this standby, whenever it could serve other hosts. It never returns.
     pub(super) async fn announce_standby(&self) {
-        let (Some(connect), Some(folder), true) = (self.database(), &self.folder, self.needs_seal)
-        else {
-            return pending().await;
-        };
+        let Some(connect) = self.database() else { return pending().await };
+        let Some(folder) = &self.folder else { return pending().await };
         loop {
-            if folder.join(seal_file::NAME).exists()
+            if self.needs_seal
+                && folder.join(seal_file::NAME).exists()
                 && let Err(error) = announce_standby(&connect, &*self.host).await
             {
                 tracing::debug!(%error, "the holder was not told of this standby");
             }
-            self.host.sleep(INTERVAL).await;
+            self.host.sleep(STANDBY_INTERVAL).await;
         }
     }
 
     /// Returns when this process should leave its database to a standby.
     pub(crate) async fn until_cut_off(&self) {
-        let (Some(connect), Some(server)) = (self.database(), self.store_server()) else {
-            return pending().await;
-        };
+        let Some(connect) = self.database() else { return pending().await };
+        let Some(server) = self.store_server() else { return pending().await };
         let mut is_cut_off = server.is_cut_off.subscribe();
         loop {
             drop(is_cut_off.wait_for(|it| *it).await);
-            self.host.sleep(INTERVAL).await;
-            if has_standby(&connect, &*self.host).await.unwrap_or(false) && *is_cut_off.borrow() {
-                return;
+            for _ in 0..LOOKS {
+                self.host.sleep(STANDBY_INTERVAL).await;
+                if has_standby(&connect, &*self.host).await.unwrap_or(false) && *is_cut_off.borrow()
+                {
+                    return;
+                }
             }
+            server.is_cut_off.send_replace(false);
         }
     }
 }

@@ -32,7 +32,7 @@ use outrigger_engine_local::{Local, OpenError, Options, replica};
 use outrigger_engine_raft::Cluster;
 use outrigger_engine_remote::{Changes, Opened as Engine, Refused, ShareError, Shared};
 use outrigger_events::{Broker, BrokerSettings};
-use outrigger_kernel::{Retimed, World};
+use outrigger_kernel::{Retimed, TimeSource, World};
 use outrigger_keyspace::{
     KeySpace, Space,
     clock::{StepFilter, StoreTime},
@@ -206,7 +206,8 @@ impl Engines {
                 let cluster = self.cluster.clone();
                 let options = self.options.clone();
                 let slot = Arc::clone(&local);
-                let open = move || open_folder(&path, &cluster, &options, &host, &slot);
+                let known = self.world();
+                let open = move || open_folder(&path, &cluster, &options, &host, &*known, &slot);
                 Shared::open(folder, Arc::clone(&self.host), open).await
             }
         };
@@ -435,12 +436,13 @@ fn free_bytes(folder: &Path) -> Option<u64> {
     Some(platform::DiskRoom::from(system).free_bytes)
 }
 
-/// Opens the engine of `folder` in this process: on its own, or as a node of a cluster.
+/// Opens the engine of `folder` in this process: on its own, or as a node of a cluster. `known` has the store's time so far.
 fn open_folder(
     folder: &Path,
     settings: &ClusterSettings,
     options: &Options,
     world: &Arc<dyn World>,
+    known: &dyn World,
     slot: &EngineSlot,
 ) -> Result<Engine, Refused> {
     let refused = |error: OpenError| match error {
@@ -463,7 +465,10 @@ fn open_folder(
         *slot() = held;
         return Ok(failing_if_deleted(engine, folder, world));
     }
-    let filtered = Retimed::new(Arc::clone(world), StepFilter::default());
+    let filter = StepFilter::default();
+    // A filter trusts its first reading. In a takeover, the host's clock may be in the middle of a step.
+    filter.now_us(known);
+    let filtered = Retimed::new(Arc::clone(world), filter);
     let local = Local::open(folder, filtered, options.clone()).map_err(refused)?;
     slot().local = Arc::downgrade(&local);
     let (failing, closed) = (Arc::clone(&local), Arc::clone(&local));
@@ -484,6 +489,7 @@ pub async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, 
             &ClusterSettings::default(),
             &Options::default(),
             &given,
+            &*given,
             &EngineSlot::default(),
         )
     };

@@ -10,12 +10,10 @@ use outrigger_command::{
     output,
 };
 use outrigger_keyspace::Space;
-use outrigger_node::backups::repair_times;
+use outrigger_node::backups::{AHEAD_MAX, repair_times};
 use serde_json::json;
-use std::{process::ExitCode, time::Duration};
+use std::process::ExitCode;
 
-/// A store that is less ahead is right again within ten minutes.
-const AHEAD_MAX: Duration = Duration::from_secs(60);
 const REWIND: &str = "if this machine's clock is right: stop the runtimes of all apps, run `outrigger backup DIR`, and use the store of `outrigger restore DIR --rewind-clock --resume`";
 
 /// Show the store's time, and repair timers that a wrong clock has set.

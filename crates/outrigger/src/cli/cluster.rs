@@ -154,7 +154,7 @@ async fn token(
         return Ok(ExitCode::SUCCESS);
     };
     let issue = async |list: HostList| list.issue(name, named.ttl).await;
-    let host = host::with_list(&common.data, context, issue).await?;
+    let host = host::with_list(&common.data, context, Some("IssueHostToken"), issue).await?;
     let key = HostKey::issue(&file.secret.0, &host.subject(), host.expires).map_err(failed)?;
     let token = cluster::host_token(&key);
     if format == OutputFormat::Table {

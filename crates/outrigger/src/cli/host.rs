@@ -1,6 +1,6 @@
 //! `outrigger host`: the tokens of named hosts, of a cluster or of one host's store.
 
-use super::store::{CommonArgs, DataArgs};
+use super::store::{CommonArgs, DataArgs, audit};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
@@ -8,6 +8,7 @@ use outrigger_command::{
 };
 use outrigger_identity::{AuthorityError, HOST_TTL, HostCredential, HostEntry, HostList};
 use outrigger_kernel::{Wall, World};
+use outrigger_keyspace::Space;
 use outrigger_node::identity::source_failed;
 use outrigger_resources::spellings;
 use serde_json::{Value, json};
@@ -62,7 +63,8 @@ const COLUMNS: [Column; 4] = [
 
 pub(super) async fn run(HostArgs { subcommand }: HostArgs, context: Context) -> Outcome {
     let (HostCommand::List(common) | HostCommand::Revoke { common, .. }) = &subcommand;
-    let entries = with_list(&common.data, &context, async |list| match &subcommand {
+    let action = matches!(subcommand, HostCommand::Revoke { .. }).then_some("RevokeHost");
+    let entries = with_list(&common.data, &context, action, async |list| match &subcommand {
         HostCommand::List(_) => list.all().await,
         HostCommand::Revoke { name, id, .. } => list.revoke(name, *id).await,
     });
@@ -78,15 +80,20 @@ pub(super) async fn run(HostArgs { subcommand }: HostArgs, context: Context) -> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs `work` on the list in the store that `data` names.
+/// Runs `work` on the list in the store that `data` names. An `action` is entered in the audit trail.
 pub(super) async fn with_list<T>(
     data: &DataArgs,
     context: &Context,
+    action: Option<&str>,
     work: impl AsyncFnOnce(HostList) -> Result<T, AuthorityError>,
 ) -> Result<T, Failure> {
-    let done =
-        data.with_store(context, async |space| work(HostList::new(space.clone())).await).await?;
-    done.map_err(source_failed)
+    let audited = async |space: &Space| {
+        if let Some(action) = action {
+            audit(space, action, context).await;
+        }
+        work(HostList::new(space.clone())).await
+    };
+    data.with_store(context, audited).await?.map_err(source_failed)
 }
 
 /// The JSON output of a command that has made `token` for `host`.

@@ -12,15 +12,13 @@ use outrigger_keyspace::{Space, StoreFault};
 use outrigger_node::BLOCKS;
 use outrigger_server::{
     Block,
-    recovery::{Recovery, Ruling, Unfinished},
+    recovery::{LOST, Recovery, Ruling, Unfinished},
 };
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, process::ExitCode};
 
 /// How many rulings are applied at once.
 const CONCURRENCY: usize = 32;
-/// The kind that `--all` leaves out, since its participants have to be settled by hand first.
-const LOST: &str = "lost-transactions";
 
 /// Decide what becomes of the work that was in progress when a restored backup was taken.
 #[derive(Debug, clap::Args)]
@@ -41,7 +39,13 @@ enum RestoredCommand {
     /// Compensate sagas; abort transactions.
     Undo(Selection),
     /// End the hold of `restore --hold`.
-    Release(CommonArgs),
+    Release {
+        /// Confirm that the old store is out of use, or that this one has other apps, components and claim checks.
+        #[arg(long)]
+        take_over: bool,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -49,7 +53,7 @@ struct Selection {
     /// Only those with these ids.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    /// All that match the filters; lost-transactions only with --kind.
+    /// All that match the filters, except paused instances and lost-transactions.
     #[arg(long, conflicts_with = "ids")]
     all: bool,
     /// Only those of this app; NAMESPACE/ID outside the default namespace.
@@ -88,7 +92,13 @@ pub(super) async fn run(RestoredArgs { subcommand }: RestoredArgs, context: Cont
         RestoredCommand::Resume(it) => (it, Some(Ruling::Resume)),
         RestoredCommand::Complete(it) => (it, Some(Ruling::Complete)),
         RestoredCommand::Undo(it) => (it, Some(Ruling::Undo)),
-        RestoredCommand::Release(CommonArgs { data, output }) => {
+        RestoredCommand::Release { take_over: false, .. } => {
+            return Err(Failure::new("OUTR-0001", Exit::Usage, "a released store takes over the work of the old one")
+                .why("it sends stored work out again, empties outboxes, and deletes the payloads of claim checks")
+                .help("if the old store is out of use, or shares none of these, confirm with --take-over")
+                .help("to end a drill, delete the restored store instead"));
+        }
+        RestoredCommand::Release { common: CommonArgs { data, output }, .. } => {
             return data
                 .with_store(&context, async |space| release(space, output.format(), &context).await)
                 .await?;
@@ -97,9 +107,10 @@ pub(super) async fn run(RestoredArgs { subcommand }: RestoredArgs, context: Cont
     let work = async |space: &Space| match ruling {
         Some(ruling) => selection.rule(space, ruling, &context).await,
         None => {
-            let rows = Vec::from_iter(
-                selection.find(space).await?.iter().map(|(_, work)| row(work, "waiting")),
-            );
+            let rows =
+                Vec::from_iter(selection.find(space).await?.iter().map(|(_, work)| {
+                    row(work, if work.was_paused { "paused" } else { "waiting" })
+                }));
             output::rows(selection.common.output.format(), &COLUMNS, &rows);
             Ok(ExitCode::SUCCESS)
         }
@@ -107,9 +118,12 @@ pub(super) async fn run(RestoredArgs { subcommand }: RestoredArgs, context: Cont
     selection.common.data.with_store(&context, work).await?
 }
 
+async fn is_held(space: &Space) -> Result<bool, Failure> {
+    Ok(tables::read(space, &RESTORE).await.map_err(store_failed)?.is_some_and(|it| it.is_held))
+}
+
 async fn release(space: &Space, format: OutputFormat, context: &Context) -> Outcome {
-    let was_held =
-        tables::read(space, &RESTORE).await.map_err(store_failed)?.is_some_and(|it| it.is_held);
+    let was_held = is_held(space).await?;
     if was_held {
         audit(space, "ReleaseStore", context).await;
         tables::update(space, &RESTORE, |it| it.is_held = false).await.map_err(store_failed)?;
@@ -162,8 +176,17 @@ impl Selection {
             return Err(Failure::new("OUTR-0001", Exit::Usage, "name the ids, or give --all"));
         }
         let mut found = self.find(space).await?;
-        if self.all && self.kind.is_none() {
-            found.retain(|(_, work)| work.kind != LOST);
+        if self.all {
+            // These need a decision of their own.
+            found.retain(|(_, work)| work.kind != LOST && !work.was_paused);
+            if found.is_empty() {
+                output::note("nothing matches; `outrigger restored list` shows what waits");
+            }
+        }
+        if ruling == Ruling::Resume && is_held(space).await? {
+            let what = "the store is on hold, so resumed work would only time out";
+            return Err(Failure::new("OUTR-0001", Exit::Usage, what)
+                .help("run `outrigger restored release` first"));
         }
         if ruling == Ruling::Complete {
             refuse_lone_children(&found)?;

@@ -75,3 +75,15 @@ async fn a_compensation_waits_for_its_request_or_keeps_it_out() {
     assert_eq!(run(&keys, &undo("d", "c"), 0, answered()).await, Ok(()));
     assert_eq!(run(&keys, &request("c"), 0, answered()).await, Err(Known::Undone));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_from_before_the_time_was_set_back_ends() {
+    let (keys, world) = keys();
+    let first = request("a");
+    let mut entry = keys.held(&first, 7);
+    entry.held_until_ms += 86_400_000;
+    keys.space.write(vec![keys.put(&first, &first.key, &entry)]).await.unwrap();
+    assert!(run(&keys, &first, 0, answered()).await.is_err());
+    world.sleep(30 * SECOND).await;
+    assert_eq!(run(&keys, &first, 0, answered()).await, Err(Known::Interrupted));
+}

@@ -68,7 +68,8 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
                 // Backups need the location. Earlier releases did not record it, and the blobs may have been moved.
                 if upload.location != location {
                     let value = Upload { location: location.clone(), ..upload }.encode_record();
-                    relocations.push(Write::Put { key: entry.key, value, expires_at: None });
+                    relocations
+                        .push((name, Write::Put { key: entry.key, value, expires_at: None }));
                 }
                 continue;
             }
@@ -79,8 +80,10 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
             names.push(name);
         }
         drop(snapshot);
-        if !relocations.is_empty() {
-            space.write_making_room(relocations).await?;
+        for (name, relocation) in relocations {
+            if store.get(&name).await.is_ok_and(|blob| blob.is_some()) {
+                space.write_making_room(vec![relocation]).await?;
+            }
         }
         if names.is_empty() {
             world.sleep(world.mono().since(begun) * PAUSE_FACTOR).await;
