@@ -66,7 +66,7 @@ fn work_in_progress_waits_for_an_operator() -> Result<()> {
     assert_eq!(["/release", "/ship", "/slow/abort"].map(|path| shop.calls(path)), [1, 1, 0]);
     assert_eq!(node.get("/v1.0-alpha1/transactions/later")?.status, 404);
     assert_eq!(command("restored list")?, json!([]));
-    until_shown(&node, "/v1.0-alpha1/console/audit", "restored undo --all");
+    until_shown(&node, "/v1.0-alpha1/console/audit", "restored resume --all");
     Ok(())
 }
 
@@ -137,9 +137,9 @@ fn a_command_with_the_admin_token_is_in_the_audit_trail() -> Result<()> {
     let token = [("OUTRIGGER_ADMIN_TOKEN", "secret".to_owned())];
     let node = Start::sidecar("shop").environment(token[0].0, &token[0].1).ready()?;
     let command = |line| outrigger(&format!("{line} --dapr-http-port {}", node.ports.http), &token);
-    command("flag on checkout")?;
+    command("console token dashboard --role read")?;
     let trail = command("console audit")?.to_string();
-    ensure!(trail.contains(" /v1.0-alpha1/flags/checkout"), "{trail}");
+    ensure!(trail.contains(" /v1.0-alpha1/console/tokens"), "{trail}");
     Ok(())
 }
 
@@ -194,5 +194,10 @@ fn a_copy_of_the_data_folder_that_is_behind_its_backups_adds_none() -> Result<()
     let back_up = |data| outrigger(&format!("backup {root}/archive --data-dir {root}/{data}"), &[]);
     back_up("data")?;
     ensure!(back_up("copy").unwrap_err().to_string().contains("older copy"));
+    let copy = Start::sidecar("shop").data(&folder.join("copy")).ready()?;
+    for count in 0..200 {
+        post(&copy, "/v1.0/state/statestore", &json!([{"key": "count", "value": count}]))?;
+    }
+    ensure!(back_up("copy").is_err() && back_up("data").is_ok());
     Ok(())
 }

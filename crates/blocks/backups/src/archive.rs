@@ -10,11 +10,15 @@ use std::{fmt, io, sync::Arc};
 const OWNER: &str = "ARCHIVE";
 const ENCRYPTED: &str = "encrypted\n";
 
+fn owner_line(id: u64) -> String {
+    format!("outrigger-archive 1 {id:016x}\n")
+}
+
 /// Why an archive takes no backup.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error(
-        "it has the backups of another store; a new or restored store needs a location of its own, such as another prefix"
+        "it has the backups of another store; a new store, a restored one or an older copy needs a location of its own, such as another prefix"
     )]
     Foreign,
     #[error(
@@ -73,13 +77,22 @@ impl Archive {
         &self.client
     }
 
+    /// Whether it has the backups of the store `id`.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn belongs_to(&self, id: u64) -> io::Result<bool> {
+        let owner = self.client.get(&*self.objects, &OWNER.into())?;
+        Ok(owner.is_some_and(|it| it.starts_with(owner_line(id).as_bytes())))
+    }
+
     /// Begins a generation for the store `id`, which is at `revision`.
     ///
     /// # Errors
     /// If the archive belongs to another store. An empty store that starts in place of a lost one would else outdate its backups.
     /// Also if earlier backups are encrypted, and this one is not.
     pub fn begin(&self, id: u64, revision: u64, now: Wall) -> io::Result<Arc<Generation>> {
-        let plain = format!("outrigger-archive 1 {id:016x}\n");
+        let plain = owner_line(id);
         let encrypted = format!("{plain}{ENCRYPTED}");
         let own = if self.keys.has_recipients() { &encrypted } else { &plain };
         self.create_folder("")?;

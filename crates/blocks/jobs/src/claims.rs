@@ -12,12 +12,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_coordination::{Fence, Sessions};
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
-use outrigger_work::{Row, Scan, planted::Bug};
+use outrigger_work::{AHEAD_MAX, Row, Scan, planted::Bug};
 use prost::Message;
 use std::time::Duration;
-
-/// By how many milliseconds the clocks of two hosts may differ and both be right.
-const CLOCKS_APART_MS: u64 = 60_000;
 
 /// The size of the jobs after which a commit claims no more.
 const COMMIT_BYTES: usize = 1 << 20;
@@ -123,7 +120,7 @@ impl Jobs {
     ) -> Result<(), StoreFault> {
         let body = async |tx: Tx| {
             let known = self.read(&tx, name).await?;
-            let latest = Wall(self.space.world().wall().0 + CLOCKS_APART_MS);
+            let latest = self.space.world().wall().plus(AHEAD_MAX);
             let is_there = known
                 .as_ref()
                 .is_some_and(|known| known.schedule == job.schedule && !known.ran_after(latest));

@@ -1,6 +1,6 @@
 //! Jobs whose next time was computed by a clock that was ahead.
 
-use crate::tables::{Job, Run};
+use crate::tables::{Job, Missed, Run};
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings::{self, Schedule};
 
@@ -22,11 +22,11 @@ impl Job {
         if self.last.is_some() || self.called > 0 {
             return None;
         }
-        let scheduled = || Schedule::parse(&self.schedule).ok()?.after(time);
         match &self.written.as_ref()?.due {
-            // A first call that was skipped leaves the next time of the schedule.
-            Some(due) => Some(time.plus(spellings::duration(due).ok()?)).max(scheduled()),
-            None => scheduled(),
+            // Its first call may have been skipped.
+            Some(_) if self.missed() == Missed::None => None,
+            Some(due) => Some(time.plus(spellings::duration(due).ok()?)),
+            None => Schedule::parse(&self.schedule).ok()?.after(time),
         }
     }
 
@@ -34,6 +34,11 @@ impl Job {
     #[must_use]
     pub fn timed_at(mut self, now: Wall) -> Self {
         let next = self.first_time_from(now).or_else(|| self.next_unserved(now)).unwrap_or(now);
+        let ends = self.written.as_ref().and_then(|it| it.ends.as_deref());
+        if ends.is_some_and(|ttl| spellings::duration(ttl).is_ok()) {
+            // The same number of calls is left.
+            self.ends_ms = Wall(self.ends_ms).minus(Wall(self.next_ms).since(next)).0;
+        }
         self.last.iter_mut().for_each(|last| last.ended_ms = now.0);
         self.run = self.run.map(|run| Run { due_ms: now.0, started_ms: now.0, ..run });
         self.claim.iter_mut().for_each(|claim| claim.since_ms = now.0);
@@ -47,6 +52,9 @@ impl Job {
         }
         let schedule = Schedule::parse(&self.schedule).ok()?;
         let next = schedule.after(now)?;
+        if self.schedule.starts_with("@every") {
+            return Some(next);
+        }
         let stored = Wall(self.next_ms);
         Some(if schedule.after(next).is_some_and(|following| following >= stored) {
             stored
@@ -78,6 +86,21 @@ mod tests {
                 "{due}"
             );
         }
+    }
+
+    #[test]
+    fn the_first_call_and_the_end_move_together() {
+        let written =
+            Some(WrittenTimes { due: Some("1h".to_owned()), ends: Some("48h".to_owned()) });
+        let job = Job {
+            written,
+            schedule: "@every 24h".to_owned(),
+            next_ms: 9 * DAY,
+            ends_ms: 11 * DAY,
+            ..Job::default()
+        };
+        let job = job.timed_at(NOW);
+        assert_eq!([job.next_ms, job.ends_ms], [8 * HOUR, 2 * DAY + 8 * HOUR]);
     }
 
     #[test]

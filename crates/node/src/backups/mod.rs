@@ -28,11 +28,6 @@ pub enum Error {
     /// The archive or a folder.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The archive has commits that the store lacks.
-    #[error(
-        "it has the backups of another store, or this store is an older copy; restore them, or choose another location"
-    )]
-    Behind,
     /// The payloads cannot be put back into their claim check.
     #[error("the payloads of a claim check cannot be put back: {0}")]
     Payloads(io::Error),

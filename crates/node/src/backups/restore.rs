@@ -85,7 +85,10 @@ impl Source {
                 Ok(_) | Err(BackupError::Absent { .. }) => {}
                 // To pass over a newer generation would silently restore less than was asked for.
                 Err(BackupError::Damaged { .. }) if !may_come_closer => {}
-                Err(error @ BackupError::NotHeld { .. }) => refusal = Some(error),
+                Err(BackupError::NotHeld { goal, held }) => {
+                    let later = if refusal.is_some() { ", and later generations" } else { "" };
+                    refusal = Some(BackupError::NotHeld { goal, held: held + later });
+                }
                 Err(error) => return Err(error.into()),
             }
         }

@@ -6,7 +6,7 @@ use outrigger_backups::{
     payloads::{self, Missing},
     tables::{self, STATUS},
 };
-use outrigger_engine_local::{Backup, Goal, Local};
+use outrigger_engine_local::{Backup, BackupError, Goal, Local};
 use outrigger_events::stored_blobs;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{KeySpace, Level, Space, StoreFault};
@@ -51,20 +51,35 @@ pub(super) enum Engine {
 pub(super) async fn begin(space: &Space, archive: &Archive) -> Result<Arc<Generation>, Error> {
     let id = tables::store_id(space).await?;
     let listed = archive.clone();
-    let backed_up = blocking(move || {
-        let generations = listed.generations()?;
-        let ends = generations.iter().filter_map(|it| backup_in(it).reach(Goal::Latest).ok());
-        Ok(ends.take(OVERLAPPING_MAX).map(|last| last.revision).max())
-    })
-    .await?;
+    let backed_up = blocking(move || last_revision(&listed, id)).await?;
     let revision = space.snapshot(Level::Linearizable).await.map_err(StoreFault::from)?.revision();
-    // A restore takes the highest revision.
-    if backed_up > Some(revision) {
-        return Err(Error::Behind);
+    if backed_up > revision {
+        // Like a restored store, it has another history from now on, and so gets another id.
+        tracing::warn!("this store is an older copy of the one that was backed up");
+        tables::update(space, &STATUS, |status| status.id = 0).await?;
     }
+    let id = tables::store_id(space).await?;
     let now = space.now();
     let archive = archive.clone();
     blocking(move || Ok(archive.begin(id, revision, now)?)).await
+}
+
+/// The highest revision that `archive` has of the store `id`, or 0.
+fn last_revision(archive: &Archive, id: u64) -> Result<u64, Error> {
+    let mut revisions = Vec::new();
+    if archive.belongs_to(id)? {
+        for generation in archive.generations()? {
+            match backup_in(&generation).reach(Goal::Latest) {
+                Ok(last) => revisions.push(last.revision),
+                Err(BackupError::Absent { .. } | BackupError::Damaged { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+            if revisions.len() == OVERLAPPING_MAX {
+                break;
+            }
+        }
+    }
+    Ok(revisions.into_iter().max().unwrap_or_default())
 }
 
 /// Brings `backup` up to date. The manifest comes last, so that an interruption leaves no event without its payload.

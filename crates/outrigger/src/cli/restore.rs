@@ -44,7 +44,7 @@ pub(super) struct RestoreArgs {
     #[arg(long)]
     hold: bool,
     /// Let the work in progress go on without an operator. Only if no runtime has run since the backup, as in a planned move.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "hold")]
     resume: bool,
     /// Set the store's time back to this machine's clock, if it is ahead.
     #[arg(long, conflicts_with_all = ["time", "revision"])]

@@ -177,14 +177,19 @@ impl Selection {
         }
         let mut found = self.find(space).await?;
         if self.all {
+            let matching = found.len();
             // These need a decision of their own.
             found.retain(|(_, work)| work.kind != LOST && !work.was_paused);
-            if found.is_empty() {
+            if found.len() < matching {
+                output::note(
+                    "paused instances and lost-transactions are left out; name them by their ids",
+                );
+            } else if found.is_empty() {
                 output::note("nothing matches; `outrigger restored list` shows what waits");
             }
         }
-        if ruling == Ruling::Resume && is_held(space).await? {
-            let what = "the store is on hold, so resumed work would only time out";
+        if ruling != Ruling::Complete && is_held(space).await? {
+            let what = "the store is on hold, so this work would only time out";
             return Err(Failure::new("OUTR-0001", Exit::Usage, what)
                 .help("run `outrigger restored release` first"));
         }

@@ -203,16 +203,7 @@ impl RemoteStore {
         hosts.folder = Some(host.folder.clone());
         let place = (hosts, direct, String::new());
         let store = Self::new(place, expiry.clone(), own.proxies(), refused_sockets, world);
-        let attached = store.attach_at_start(host, own).await;
-        // This host's clock may be wrong, so it judges the token only if no node has accepted that.
-        if let Some(credential) = &expiry
-            && !matches!(attached, Ok(Some(_)))
-        {
-            credential
-                .check_expiry(store.world.wall())
-                .map_err(|refused| io::Error::other(refused.explained()))?;
-        }
-        let attached = attached?;
+        let attached = store.attach_at_start(host, own).await?;
         let (engine, stop) = (SocketPath::of_folder(folder).listen()?, &store.stop);
         store.spawn(
             "store of another host",
@@ -247,6 +238,14 @@ impl RemoteStore {
             let waited = self.world.mono().since(begun);
             let is_denied =
                 [io::ErrorKind::PermissionDenied, OTHER_CLUSTER].contains(&error.kind());
+            // This host's clock may be wrong, so it judges the token only after the nodes have had their say.
+            if let Some(credential) = &self.credential
+                && (is_denied || waited >= START_DELAY)
+            {
+                credential
+                    .check_expiry(self.world.wall())
+                    .map_err(|refused| io::Error::other(refused.explained()))?;
+            }
             if !is_denied && waited >= START_DELAY {
                 tracing::warn!(
                     "starting without the store {host}, until it can be reached: {error}"
