@@ -39,7 +39,8 @@ fn a_wrong_founder_and_a_wrong_app_host_change_nothing() -> Result<()> {
     members.sort_by(|a, b| a.address.cmp(&b.address));
     let addresses = cluster::addresses(&members);
     let node = |at: usize| cluster::listed(members[at].place(Start::sidecar("node")), &addresses);
-    let [of_node, of_app] = [Clock::ahead(YEAR)?, Clock::ahead(-YEAR)?];
+    let of_node = Clock::ahead(YEAR)?;
+    let of_app = Clock::ahead(-YEAR)?;
     let _nodes = [of_node.times(node(0)).launch()?, node(1).launch()?, node(2).launch()?];
     let _leader = cluster::formed(&members);
     let shop = Shop::start()?;

@@ -93,11 +93,11 @@ impl Buckets {
         }
         let (location, region) = location.trim().split_once('#').unwrap_or((location.trim(), ""));
         let url: Uri = location.parse().map_err(|_| OpenError::Malformed)?;
-        let (Some(scheme), Some(host), false) =
-            (url.scheme_str(), url.authority(), location.contains(['@', '?']))
-        else {
+        let scheme = url.scheme_str().ok_or(OpenError::Malformed)?;
+        let host = url.authority().ok_or(OpenError::Malformed)?;
+        if location.contains(['@', '?']) {
             return Err(OpenError::Malformed);
-        };
+        }
         let prefix = ObjectPath::from_url_path(url.path()).map_err(|_| OpenError::Malformed)?;
         Ok(match &*scheme.to_ascii_lowercase() {
             "s3" => Arc::new(PrefixStore::new(

@@ -93,7 +93,9 @@ impl Cluster {
             join_all(witnesses.iter().map(|it| self.clocks_at(it))).await.into_iter().flatten()
         {
             walls.push(clocks.wall);
-            if let (Some(reading), false) = (clocks.cluster, time.is_known()) {
+            if let Some(reading) = clocks.cluster
+                && !time.is_known()
+            {
                 time.follow(reading);
             }
         }

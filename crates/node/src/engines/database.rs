@@ -43,7 +43,8 @@ impl Engines {
     ) -> Result<Arc<Shared>, ShareError> {
         let failed = |error: String| ShareError::Failed(error.into());
         let server = postgres::Server::read(url).map_err(failed)?;
-        let (world, has_started) = (Arc::clone(&self.host), Arc::new(AtomicBool::new(false)));
+        let world = Arc::clone(&self.host);
+        let has_started = Arc::new(AtomicBool::new(false));
         let started = Arc::clone(&has_started);
         let (needs_seal, own, wrong_seal) = (self.needs_seal, folder.to_owned(), Mutex::new(None));
         let open = move || {

@@ -203,7 +203,8 @@ impl Heartbeats {
 
     /// Runs failure detection on the other processes, and sends them heartbeats.
     fn tick(&self, sender: &Sender) {
-        let (wall, now) = (self.world.host_wall(), self.world.mono());
+        let wall = self.world.host_wall();
+        let now = self.world.mono();
         let mut membership = self.membership();
         let before = membership.faults();
         let changes = membership.check(wall, now);

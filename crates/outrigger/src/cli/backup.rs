@@ -92,7 +92,9 @@ impl KeyArgs {
         what: &str,
         context: &Context,
     ) -> Result<Source, Failure> {
-        if let (Some(folder), false) = (folder_of(location), Archive::is_at(location)) {
+        if let Some(folder) = folder_of(location)
+            && !Archive::is_at(location)
+        {
             return Ok(Source::Folder(folder.to_owned()));
         }
         let keys = self.key_file.as_deref().map(Keys::from_identity_file).transpose();

@@ -139,7 +139,8 @@ impl Cache {
         let mut writes =
             vec![Write::Add { key: WRITTEN.key(queue), delta }, self.invalidation(keys.clone())];
         for change in changes {
-            let (key, bytes) = (pending_key(queue, change.key()), change.key().len());
+            let key = pending_key(queue, change.key());
+            let bytes = change.key().len();
             if key.len() > limits::KEY_BYTES_MAX {
                 let max = limits::KEY_BYTES_MAX.saturating_sub(key.len() - bytes);
                 return Err(ApplyError::Key(IllegalKey::TooLong { bytes, max }));
