@@ -21,8 +21,8 @@ const TOLD_WITHIN: Duration = Duration::from_secs(300);
 /// How long the record of a settled transaction is kept.
 const KEPT: Duration = Duration::from_secs(86_400);
 /// The shortest and the longest pause before participants in doubt are told again. In between it is a quarter of the time so far.
-pub(crate) const PAUSES: (Duration, Duration) =
-    (Duration::from_millis(200), Duration::from_secs(10));
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The part of a transaction that one participant has.
 #[derive(Clone, Copy, Debug)]
@@ -294,7 +294,8 @@ impl Coordinator {
     /// Tells the participants of a decided transaction, and stores who knows. If that fails, they are told again later.
     pub(crate) async fn settle(&self, mut record: Transaction) -> Transaction {
         record.parties = self.holding((&record.id, &record.name), self.tell(&record)).await;
-        let pause = (self.0.space.now().since(Wall(record.began_ms)) / 4).clamp(PAUSES.0, PAUSES.1);
+        let pause =
+            (self.0.space.now().since(Wall(record.began_ms)) / 4).clamp(PAUSE_MIN, PAUSE_MAX);
         let note = |stored: &mut Transaction| {
             let open =
                 stored.parties.iter_mut().zip(&record.parties).filter(|(it, _)| !it.is_settled);

@@ -3,7 +3,7 @@
 
 use crate::{
     TransactionsBlock,
-    coordinator::TIMEOUT,
+    coordinator::{PAUSE_MAX, TIMEOUT},
     tables::{Decision, IDENTITIES, Identity, TIMERS, TRANSACTIONS, Timer, Transaction},
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall};
@@ -32,9 +32,8 @@ impl Transaction {
 
 /// Has the transactions taken over whose timers are further than their longest pause after `latest`.
 pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
-    let is_late = |it: &Transaction| {
-        !it.waits_for_operator() && Wall(it.due_ms).since(latest) > crate::coordinator::PAUSES.1
-    };
+    let is_late =
+        |it: &Transaction| !it.waits_for_operator() && Wall(it.due_ms).since(latest) > PAUSE_MAX;
     rewrite(space, &TRANSACTIONS, is_late, |tx, (app, _), it| {
         it.write_with_timer(tx, app, space.now().plus(LEASE).0)
     })
