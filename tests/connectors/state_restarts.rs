@@ -135,7 +135,7 @@ fn pending_writes_stop_a_start_without_their_cache_and_can_be_adopted() -> Resul
 }
 
 #[test]
-fn delayed_events_of_a_former_broker_are_listed_and_can_be_adopted() -> Result<()> {
+fn delayed_events_of_a_former_broker_stop_a_start_and_can_be_adopted() -> Result<()> {
     for former in ["old", "embedded:old"] {
         let system = System::new()?;
         let broker = |name, more: &[_]| {
@@ -145,10 +145,14 @@ fn delayed_events_of_a_former_broker_are_listed_and_can_be_adopted() -> Result<(
         let mut node = system
             .start(&broker("old", &[("embedded", if is_embedded { "true" } else { "false" })]))
             .ready()?;
-        node.post("/v1.0/publish/old/saved?metadata.deliverAfter=2s", &json!("<4711>"))?;
+        node.post("/v1.0/publish/old/saved?metadata.deliverAfter=8s", &json!("<4711>"))?;
         node.kill()?;
         let name = if is_embedded { "old" } else { "new" };
-        let node = system.start(&broker(name, &[])).ready()?;
+        system.refuses(&broker(name, &[]), former)?;
+        let node = system
+            .start(&broker(name, &[]))
+            .variable("OUTRIGGER_ALLOW_LEFTOVERS", "true")
+            .ready()?;
         until_listed(&node, &format!("with the value {former}"), true);
         node.home.write("resources/changing.yaml", &broker(name, &[("adopts", former)]))?;
         system.until_published();

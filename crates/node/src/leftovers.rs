@@ -59,7 +59,7 @@ pub(crate) fn is_revoked(name: &str, components: &Components, loaded: &Loaded) -
     })
 }
 
-/// Fails if work is due that neither `components` nor any other runtime would pass on.
+/// Fails if work waits that neither `components` nor any other runtime would pass on.
 ///
 /// Beside other runtimes of the app, a rename cannot be told from a canary that has one more component. To keep this runtime out
 /// would then turn the outage of a broker into that of the app.
@@ -87,8 +87,12 @@ pub(crate) async fn refuse_start(
     let is_unknown = |seen: &Leftover| {
         !is_complete || found.iter().any(|it| it.name == seen.name && it.waits == Waits::Perhaps)
     };
-    let unknown = Vec::from_iter(first.into_iter().filter(is_unknown));
-    found.retain(|it| !matches!(it.waits, Waits::Since(since) if since > began));
+    let unknown = Vec::from_iter(first.iter().filter(|seen| is_unknown(seen)).cloned());
+    // If the oldest work is newer than this wait, somebody has passed the earlier work on.
+    let has_advanced = |it: &Leftover| {
+        matches!(it.waits, Waits::Since(since) if since > began) && !first.contains(it)
+    };
+    found.retain(|it| !has_advanced(it));
     let Some(leftover) = found.into_iter().chain(unknown).find(is_due) else { return Ok(()) };
     Err(Failure::new("OUTR-0040", Exit::Failed, leftover.to_string())
         .why(format!(
@@ -171,7 +175,7 @@ pub(crate) async fn keep_listed(host: Arc<Host>) {
 
 fn may_be_in_flight(leftover: &Leftover, now: Wall) -> bool {
     leftover.waits == Waits::Elsewhere
-        || matches!(leftover.waits, Waits::Since(since) if now.since(since) < DRAINED_WITHIN)
+        || matches!(leftover.waits, Waits::Since(since) if since <= now && now.since(since) < DRAINED_WITHIN)
 }
 
 fn problem(host: &Host, leftover: &Leftover) -> ListedProblem {
@@ -182,6 +186,7 @@ fn problem(host: &Host, leftover: &Leftover) -> ListedProblem {
     };
     match leftover.waits {
         Waits::Since(Wall(0)) => listed(Severity::Error),
+        Waits::Since(due) if due > host.world.wall() => listed(Severity::Warning),
         Waits::Since(since) => listed(Severity::Error).since(since),
         Waits::Elsewhere | Waits::Patiently | Waits::Perhaps => listed(Severity::Warning),
     }

@@ -83,11 +83,11 @@ pub struct Leftover {
 /// How urgent a [`Leftover`] is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// It has been due since then, and later work must not overtake it.
+    /// It is due from then on, and later work must not overtake it. The time of a delayed event can be in the future.
     Since(Wall),
     /// Another runtime still passes it on.
     Elsewhere,
-    /// It is no reason to refuse a start, as when it has a time of its own.
+    /// It is no reason to refuse a start, as when another app can pass it on.
     Patiently,
     /// Its store cannot be searched, and its last runtime has not said that it left nothing.
     Perhaps,

@@ -10,6 +10,7 @@ use crate::{
     tables::{LATER, OUTGOING},
 };
 use outrigger_command::failure::Failure;
+use outrigger_kernel::Wall;
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
     Adopts, Component, Components, Host, Leftover, Waits,
@@ -121,30 +122,30 @@ pub(crate) async fn find(
         };
         let adoptable = first.iter().filter(|row| former.yields(&row.value)).count();
         let is_adopted = adopted(components, stored).is_some();
+        let groups = survey::groups(&*snapshot, Some(stored)).await?;
         // An embedded broker is shared. Its other events concern the apps that have used it.
-        let has_used = async {
-            let groups = survey::groups(&*snapshot, Some(stored)).await?;
-            Ok::<_, StoreFault>(
-                is_adopted
-                    || brokers.contains_key(stored)
-                    || groups.iter().any(|it| readers.owner_of(it) == app),
-            )
-        };
-        let remedy = if !is_adopted && (adoptable > 0 || !owner.is_embedded) {
-            owner.advice("a broker")
-        } else if adoptable < first.len() && has_used.await? {
-            format!(
+        let has_used = is_adopted
+            || brokers.contains_key(stored)
+            || groups.iter().any(|it| readers.owner_of(it) == app);
+        let (remedy, waits) = if !is_adopted && (adoptable > 0 || !owner.is_embedded) {
+            let waits = if owner.is_embedded && groups.iter().any(|it| readers.owner_of(it) != app)
+            {
+                // The runtimes of that subscriber move the events into their topics.
+                Waits::Patiently
+            } else {
+                // Without a row here, the events are overdue and queue for their broker.
+                Waits::Since(Wall(first.first().map_or(0, |row| row.key.1)))
+            };
+            (owner.advice("a broker"), waits)
+        } else if adoptable < first.len() && has_used {
+            let remedy = format!(
                 "keep an embedded broker {stored} in any runtime until they are due, since they cannot be adopted"
-            )
+            );
+            (remedy, Waits::Patiently)
         } else {
             continue;
         };
-        found.push(Leftover {
-            name: owner.name,
-            content: "delayed events",
-            remedy,
-            waits: Waits::Patiently,
-        });
+        found.push(Leftover { name: owner.name, content: "delayed events", remedy, waits });
     }
     Ok(found)
 }
