@@ -15,6 +15,9 @@ use bytes::Bytes;
 use outrigger_keyspace::{Direction, ReadError};
 use std::sync::Arc;
 
+/// A cursor that has read this many blocks bypasses the cache, which a backup would otherwise fill with blocks that nobody reads again.
+const CACHED_BLOCKS_MAX: usize = 256;
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Run {
     /// Ordered by key.
@@ -102,6 +105,7 @@ pub(super) struct Cursor<'a> {
     current: Option<Entry>,
     /// The approximate read-ahead size; 0 reads one block at a time.
     ahead_bytes: usize,
+    blocks_loaded: usize,
     read_ahead: Option<ReadAhead>,
 }
 
@@ -121,6 +125,7 @@ impl<'a> Cursor<'a> {
             entry_at: 0,
             current: None,
             ahead_bytes: 0,
+            blocks_loaded: 0,
             read_ahead: None,
         }
     }
@@ -273,8 +278,11 @@ impl<'a> Cursor<'a> {
             let Some(meta) = self.meta()? else { return Ok(None) };
             let Some(table) = self.run.tables.get(self.table) else { return Ok(None) };
             self.block_at = self.block_at.min(meta.blocks().saturating_sub(1));
+            self.blocks_loaded += 1;
             self.block = Some(match self.ahead_bytes {
-                0 => table.block(&meta, self.block_at)?,
+                0 if self.blocks_loaded <= CACHED_BLOCKS_MAX => {
+                    table.block(&meta, self.block_at)?
+                }
                 bytes => table.block_ahead(&meta, self.block_at, bytes, &mut self.read_ahead)?,
             });
         }
