@@ -5,20 +5,28 @@ use outrigger_backups::tables::{self, RESTORE};
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Hold, Space};
 use outrigger_work::RETRY_DELAY;
-use std::time::Duration;
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
 
 /// How long a start waits for a store that it has reached.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
+/// Exists in a runtime's folder while its store is on hold, for a start at which the store is unreachable.
+const MARKER: &str = "on-hold";
 
 impl Node {
     pub(crate) async fn follow_hold(&self) {
         let Ok(Some(space)) = self.engines.durable() else { return };
-        space.set_hold(Hold::Unknown);
+        let marker = self.engines.own_folder().map(|folder| folder.join(MARKER));
+        let was_held = marker.as_deref().is_some_and(Path::exists);
+        space.set_hold(if was_held { Hold::Held } else { Hold::Unknown });
         // Cancelled when the start goes on, whether or not it knows by then.
         let started = CancellationToken::new();
         let _going_on = started.clone().drop_guard();
-        let following = follow(space, started.clone());
+        let following = follow(space, marker, started.clone());
         let put_on_hold = self.put_on_hold.clone();
         self.spawn_until_closed("hold", async move {
             following.await;
@@ -33,7 +41,7 @@ impl Node {
 }
 
 /// Returns if the store turns out to be on hold after work has begun, which only a restart stops.
-async fn follow(space: Space, started: CancellationToken) {
+async fn follow(space: Space, marker: Option<PathBuf>, started: CancellationToken) {
     let mut changes = space.watch(RESTORE.range(&()));
     loop {
         let Ok(restore) = tables::read(&space, &RESTORE).await else {
@@ -43,13 +51,26 @@ async fn follow(space: Space, started: CancellationToken) {
         let before = space.hold();
         let hold = if restore.is_some_and(|it| it.is_held) { Hold::Held } else { Hold::Released };
         space.set_hold(hold);
-        if hold == Hold::Held && before != Hold::Held {
-            if started.is_cancelled() {
+        if let Some(marker) = &marker
+            && let Err(error) = remember(marker, hold)
+        {
+            tracing::warn!("{} cannot be updated: {error}", marker.display());
+        }
+        if hold == Hold::Held {
+            if before != Hold::Held && started.is_cancelled() {
                 return;
             }
             tracing::warn!("the store holds all outgoing work until `outrigger restored release`");
         }
         started.cancel();
         changes.changed().await;
+    }
+}
+
+fn remember(marker: &Path, hold: Hold) -> io::Result<()> {
+    match hold {
+        Hold::Held => fs::write(marker, ""),
+        _ if marker.exists() => fs::remove_file(marker),
+        _ => Ok(()),
     }
 }

@@ -249,6 +249,11 @@ impl Engines {
         tracing::info!("the wait as a standby is over");
     }
 
+    /// The runtime's folder, wherever the data is; `None` if the data is in memory.
+    pub(super) fn own_folder(&self) -> Option<&Path> {
+        self.folder.as_deref()
+    }
+
     /// The folder whose sockets give access to the data; `None` if the data is in memory or on another host.
     pub(super) fn shared_folder(&self) -> Option<&Path> {
         self.folder.as_deref().filter(|_| !matches!(self.location, DataLocation::Host(_)))
