@@ -42,7 +42,7 @@ mod tracker;
 pub use caller::{Away, Caller, NoAnswer};
 pub use drain::Drain;
 pub use outrigger_resilience::Pauses;
-pub use rewrite::{AHEAD_MAX, rewrite};
+pub use rewrite::{AHEAD_MAX, rewrite, rewrite_range};
 pub use scan::{Limit, Row, Scan};
 pub use slots::{LEASE, Slot, Slots};
 pub use streak::Streak;

@@ -2,7 +2,9 @@
 
 use crate::{Limit, Scan};
 use outrigger_kernel::Deadline;
-use outrigger_keyspace::{KeyTuple, Level, Record, Space, StoreFault, Table, TransactError, Tx};
+use outrigger_keyspace::{
+    KeyRange, KeyTuple, Level, Record, Space, StoreFault, Table, TransactError, Tx,
+};
 use std::time::Duration;
 
 /// A time that is further ahead of the store's comes from a wrong clock.
@@ -21,7 +23,21 @@ pub async fn rewrite<K: KeyTuple, V: Record>(
     is_wanted: impl Fn(&V) -> bool,
     change: impl Fn(&Tx, &K, V),
 ) -> Result<u64, StoreFault> {
-    let mut rest = table.range(&());
+    rewrite_range(space, table, table.range(&()), is_wanted, change).await
+}
+
+/// The same for a part of the table.
+///
+/// # Errors
+/// As for [`rewrite`].
+pub async fn rewrite_range<K: KeyTuple, V: Record>(
+    space: &Space,
+    table: &Table<K, V>,
+    range: KeyRange,
+    is_wanted: impl Fn(&V) -> bool,
+    change: impl Fn(&Tx, &K, V),
+) -> Result<u64, StoreFault> {
+    let mut rest = range;
     let mut total = 0;
     loop {
         let snapshot = space.snapshot(Level::Linearizable).await?;

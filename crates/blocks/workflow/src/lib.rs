@@ -69,6 +69,7 @@ mod time;
 mod turn;
 mod waits;
 mod wire;
+mod withheld;
 mod work_stream;
 mod workers;
 

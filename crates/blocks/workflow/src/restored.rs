@@ -7,6 +7,7 @@ use crate::{
     sagas::owner_of,
     tables::{BY_STATUS, INSTANCES, Instance, Keys, Message, PURGE_TIMER, listed},
     turn::{Turn, unnumbered_event},
+    withheld,
 };
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Level, Snapshot, Space, StoreFault, Tx};
@@ -212,7 +213,10 @@ impl Recovery for WorkflowBlock {
             let at_us = instance.updated_us.max(space.now().0 * 1_000);
             instance.stop_clock(tx, &Keys::new(app, id), at_us);
         };
-        Box::pin(async move { rewrite(space, &INSTANCES, can_be_stopped, stop).await.map(drop) })
+        Box::pin(async move {
+            rewrite(space, &INSTANCES, can_be_stopped, stop).await?;
+            withheld::withhold(space).await
+        })
     }
 
     fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {

@@ -11,6 +11,7 @@ mod family;
 mod lifecycle;
 mod problems;
 mod recorded;
+mod restored;
 mod scripted;
 mod stuck;
 mod versions;

@@ -8,6 +8,7 @@ use crate::{
     hub::Workflows,
     tables::{Instance, Message, PURGE_TIMER, PendingTimer},
     turn::{self, Outgoing},
+    withheld,
 };
 use outrigger_keyspace::{Level, StoreFault, Write};
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
@@ -30,7 +31,17 @@ impl Runner {
         let Some(control) = self.inbox.controls.pop_front() else { return Ok(None) };
         let mut commit =
             Commit { rows: control.row.iter().cloned().collect(), ..Commit::default() };
+        let was_stopped = record.is_stopped();
         if control.is_for(&self.keys.app, &record) && record.apply_event(&control.event) {
+            match control.event.event_type {
+                Some(EventType::ExecutionResumed(_)) if was_stopped => {
+                    Box::pin(withheld::release(&self.hub.space, &self.keys)).await?;
+                }
+                Some(EventType::ExecutionTerminated(_)) if was_stopped => {
+                    commit.writes.push(withheld::deletion(&self.keys));
+                }
+                _ => {}
+            }
             commit.outgoing = self.terminations(&control.event).await?;
             let events = self.loaded.iter().flat_map(|loaded| &loaded.events).next();
             let start = events.map_or(&[][..], |events| &events.start);

@@ -3,7 +3,7 @@
 use super::{
     BY_STATUS, BY_TIME, Due, EARLIER_CHILDREN, HISTORY, INBOX, INSTANCES, Indexed, Instance,
     Listed, MARKS, Mark, Message, NOTICES, Notice, OFFERS, Offered, PURGE_TIMER, PendingTimer,
-    START_TIMER, STARTS, TIMERS, Timer, put, slot_of,
+    START_TIMER, STARTS, TIMERS, Timer, WITHHELD, put, slot_of,
 };
 use bytes::Bytes;
 use outrigger_keyspace::{KeyRange, Record, Write};
@@ -105,7 +105,8 @@ impl Keys {
         let as_child = record.origin(&self.app).map(|origin| origin.key());
         let keys = timers.chain([self.start()]).chain(as_child).map(|key| Write::Delete { key });
         let children = record.has_children.then(|| EARLIER_CHILDREN.range(&self.pair()));
-        let ranges = children.into_iter().chain([self.history()]);
+        let withheld = record.is_stopped().then(|| WITHHELD.range(&self.pair()));
+        let ranges = children.into_iter().chain(withheld).chain([self.history()]);
         keys.chain(ranges.map(|range| Write::DeleteRange { range })).collect()
     }
 

@@ -18,6 +18,7 @@
 //! | `0x060c` | app, instance | [`Offered`]: the instance has work that any process may do |
 //! | `0x060d` | app, stamp | [`Announcement`](crate::Announcement): a start or an end that is not published yet |
 //! | `0x060e` | app, instance | [`Mark`]: the saga has a custom status |
+//! | `0x060f` | app, instance, stamp | [`Withheld`]: a request of the instance that waits with it for an operator |
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
@@ -49,6 +50,7 @@ pub(crate) const ALL_BY_TIME: Table<(String,), Mark> = Table::new(0x060a);
 pub(crate) const EARLIER_CHILDREN: Table<(String, String, String, u32), Child> = Table::new(0x060b);
 pub(crate) const OFFERS: Table<(String, String), Offered> = Table::new(0x060c);
 pub(crate) const NOTED: Table<(String, String), Mark> = Table::new(0x060e);
+pub(crate) const WITHHELD: Table<(String, String, Stamp), Withheld> = Table::new(0x060f);
 pub(crate) const POLICIES: Table<(String, String), Policy> = Table::new(0x0610);
 
 /// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
@@ -107,6 +109,17 @@ impl Message {
         let event = prost::Message::encode_to_vec(event).into();
         Self { event, run: run.to_owned(), ..Self::default() }
     }
+}
+
+/// A message that a restore has taken out of the inbox of `instance`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Withheld {
+    #[prost(string, tag = "1")]
+    pub(crate) app: String,
+    #[prost(string, tag = "2")]
+    pub(crate) instance: String,
+    #[prost(message, required, tag = "3")]
+    pub(crate) message: Message,
 }
 
 /// The event of a parent workflow that started a child.
