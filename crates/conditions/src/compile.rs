@@ -5,7 +5,7 @@
 //! exhaust. Evaluation recurses too, but less, and on its caller's thread: rules that are nested too deeply for that
 //! are rejected here.
 
-use crate::{ConditionError, DEPTH_MAX, ENV};
+use crate::{ConditionError, DEPTH_MAX, ENV, extensions::NAMESPACES};
 use cel::{
     Context, ExecutionError,
     common::ast::{CallExpr, EntryExpr, Expr, IdedExpr, LiteralValue},
@@ -16,7 +16,7 @@ use std::{sync::Arc, thread};
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 
 /// Type names, which are identifiers but not variables.
-const TYPES: [&str; 11] = [
+const TYPES: [&str; 12] = [
     "bool",
     "bytes",
     "double",
@@ -25,6 +25,7 @@ const TYPES: [&str; 11] = [
     "list",
     "map",
     "null_type",
+    "optional_type",
     "string",
     "type",
     "uint",
@@ -98,6 +99,16 @@ fn validate<'a>(
         return if known { Ok(()) } else { Err(InvalidRule::UnknownVariable(name.clone())) };
     }
     if let Expr::Call(call) = &expression.expr
+        && let Some(namespace) = namespace(call)
+    {
+        if qualified_name(call).is_some() {
+            return call.args.iter().try_for_each(|operand| validate(operand, scope, depth + 1));
+        }
+        if !scope.contains(&namespace) {
+            return Err(InvalidRule::UnknownFunction(format!("{namespace}.{}", call.func_name)));
+        }
+    }
+    if let Expr::Call(call) = &expression.expr
         && !exists(call)
     {
         return Err(InvalidRule::UnknownFunction(call.func_name.clone()));
@@ -115,6 +126,20 @@ fn validate<'a>(
         scope.truncate(outer_len);
     }
     Ok(())
+}
+
+fn namespace(call: &CallExpr) -> Option<&str> {
+    match &call.target.as_ref()?.expr {
+        Expr::Ident(name) if NAMESPACES.contains(&name.as_str()) => Some(name),
+        _ => None,
+    }
+}
+
+/// The full name of a function such as `math.round`. `None` for a method, also of a loop variable named `math`.
+pub(super) fn qualified_name(call: &CallExpr) -> Option<String> {
+    let func_name = format!("{}.{}", namespace(call)?, call.func_name);
+    let function = CallExpr { func_name, target: None, args: Vec::new() };
+    exists(&function).then_some(function.func_name)
 }
 
 /// Whether a function of this name exists, for any operands. The `cel` crate reports that only when it is called.

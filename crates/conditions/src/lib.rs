@@ -13,6 +13,9 @@
 //! nanoseconds (`plain.rs`). For the others, the document is converted to the types of the `cel` crate, once, on first
 //! use.
 //!
+//! Beyond what the `cel` crate offers by default, numbers of different types calculate together (`numbers.rs`), and there
+//! are timestamps and durations (`time/`) and the standard extensions (`extensions.rs`).
+//!
 //! Invariants, even for untrusted rules and documents:
 //!
 //! - compilation and evaluation terminate, within the stack of a worker thread, and neither panics;
@@ -32,11 +35,14 @@
 #![forbid(unsafe_code)]
 
 mod compile;
+mod extensions;
 mod meter;
+mod numbers;
 mod plain;
 mod term;
 #[cfg(test)]
 mod tests;
+mod time;
 
 use cel::{
     Context, Env,
@@ -168,12 +174,14 @@ impl<'a> Subject<'a> {
             context
         };
         let (name, context) = &**self.context.get_or_init(|| Box::new((variable, make())));
-        if *name == variable {
-            cel::Value::resolve(rule, context)
-        } else {
-            cel::Value::resolve(rule, &make())
-        }
+        if *name == variable { resolve(rule, context) } else { resolve(rule, &make()) }
     }
+}
+
+fn resolve(rule: &IdedExpr, context: &Context<'_, '_>) -> cel::ResolveResult {
+    let value = cel::Value::resolve_val(rule, context)?;
+    // Only a result with timestamps or durations needs the copy.
+    cel::Value::try_from(&*value).or_else(|_| cel::Value::try_from(&*time::as_strings(&*value)))
 }
 
 impl fmt::Debug for Subject<'_> {
@@ -185,7 +193,12 @@ impl fmt::Debug for Subject<'_> {
 /// Stands for the variable of a condition whose variables are the members of the document.
 const MEMBERS: &str = "";
 
-static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(meter::environment()));
+static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
+    let mut env = meter::environment();
+    let declared = [numbers::declare, time::declare, extensions::declare].map(|it| it(&mut env));
+    debug_assert!(declared.iter().all(Result::is_ok), "{declared:?}");
+    Arc::new(env)
+});
 
 /// A compiled condition.
 pub struct Condition {

@@ -11,11 +11,12 @@
 //! `@each`, `@read` and `@copied` charge the budget and return their first argument. Once the budget is exhausted they
 //! fail, as if the value were missing. So a condition either costs at most [`UNITS`] or is undecided.
 
+use crate::{compile::qualified_name, extensions, numbers};
 use cel::{
     Env, ExecutionError,
     common::{
         ast::{CallExpr, EntryExpr, Expr, IdedExpr, LiteralValue, operators},
-        types::{CelBool, CelDouble, CelInt, CelString, DYN_TYPE, INT_TYPE, STRING_TYPE},
+        types::{CelBool, CelDouble, CelInt, CelList, CelString, DYN_TYPE, INT_TYPE, STRING_TYPE},
         value::{BuiltinRef, CowVal, Val},
     },
 };
@@ -31,6 +32,8 @@ const UNITS_PER_NODE: u64 = 5;
 const BYTES_PER_UNIT: u64 = 16;
 /// How many times more a copy costs than a read: it takes memory, of which an evaluation gets some 60 MB.
 const COPY_FACTOR: u64 = 8;
+/// The longest literal whose copy is covered by the cost of its node.
+const FREE_LITERAL_BYTES: usize = 64;
 /// The cost of compiling a pattern that is not a literal.
 const UNITS_PER_PATTERN: u64 = 100_000;
 /// Largest compiled pattern, in bytes.
@@ -42,7 +45,7 @@ const COPIED: &str = "@copied";
 const MATCHES: &str = "@matches";
 const PLACE: &str = "@place";
 
-type CelResult<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
+pub(super) type CelResult<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
 
 /// The remaining budget of the evaluation on this thread, and the compiled patterns of its rule.
 struct Budget {
@@ -112,10 +115,18 @@ fn meter(expression: &mut IdedExpr, patterns: &mut Vec<Regex>) -> Result<u64, re
             nodes += meter_entries(record.entries.iter_mut().map(|e| &mut e.expr), patterns)?;
         }
         Expr::Call(call) => {
+            if let Some(name) = qualified_name(call) {
+                call.func_name = name;
+                call.target = None;
+            }
             for operand in call.target.as_deref_mut().into_iter().chain(&mut call.args) {
                 nodes += meter(operand, patterns)?;
             }
-            charge_call(call, patterns)?;
+            // An extension is charged when it is called.
+            if !extensions::redirect(call) {
+                charge_call(call, patterns)?;
+                numbers::redirect(call);
+            }
         }
         Expr::Comprehension(comprehension) => {
             nodes += meter(&mut comprehension.iter_range, patterns)?
@@ -123,6 +134,11 @@ fn meter(expression: &mut IdedExpr, patterns: &mut Vec<Regex>) -> Result<u64, re
             let body = meter(&mut comprehension.loop_cond, patterns)?
                 + meter(&mut comprehension.loop_step, patterns)?;
             nodes += meter(&mut comprehension.result, patterns)?;
+            if comprehension.iter_var == extensions::NO_LOOP_VARIABLE {
+                // A binding copies its value in, and its result out.
+                charge(&mut comprehension.accu_init, COPIED);
+                charge(&mut comprehension.result, COPIED);
+            }
             let units = usize::try_from(body * UNITS_PER_NODE).unwrap_or(usize::MAX);
             let units = IdedExpr { id: 0, expr: number(units) };
             wrap(&mut comprehension.iter_range, EACH, vec![units]);
@@ -141,6 +157,7 @@ fn meter_entries<'a>(
             EntryExpr::StructField(field) => &mut field.value,
             EntryExpr::MapEntry(entry) => {
                 nodes += meter(&mut entry.key, patterns)?;
+                charge(&mut entry.key, READ);
                 &mut entry.value
             }
         };
@@ -217,14 +234,23 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, regex::Error> {
     RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build()
 }
 
-/// Charges for `value` when it is used (`READ` or `COPIED`), unless it is no larger than its text in the rule. The
+/// Charges for `value` when it is used (`READ` or `COPIED`), unless it is a short literal or a list of charged items. The
 /// accumulators of loops are free too: they are appended to in place.
 fn charge(value: &mut IdedExpr, used: &str) {
     let is_accumulator = |name: &String| name.starts_with('@');
     match &value.expr {
-        Expr::Literal(_) | Expr::List(_) => {}
+        Expr::Literal(literal) if used == READ || literal_bytes(literal) <= FREE_LITERAL_BYTES => {}
+        Expr::List(_) => {}
         Expr::Ident(name) if is_accumulator(name) => {}
         _ => wrap(value, used, Vec::new()),
+    }
+}
+
+fn literal_bytes(literal: &LiteralValue) -> usize {
+    match literal {
+        LiteralValue::String(text) => text.inner().len(),
+        LiteralValue::Bytes(bytes) => bytes.inner().len(),
+        _ => 0,
     }
 }
 
@@ -249,7 +275,12 @@ fn each<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
     let count = u64::try_from(count).unwrap_or_default();
     // The loop copies each item.
     spend(|left| take(left, count.saturating_mul(units)) && measure(&*list, left))?;
-    Ok(list)
+    let BuiltinRef::Map(map) = list.as_builtin() else { return Ok(list) };
+    // The order of a hash map is random, and a saga must get the same result each time.
+    let mut keys: Vec<_> = map.keys().collect();
+    keys.sort_unstable();
+    let keys: Vec<_> = keys.into_iter().map(|key| key.inner().clone_as_boxed()).collect();
+    Ok(CowVal::owned(CelList::from(keys)))
 }
 
 /// `@read(value)`: charges for reading the whole value.
@@ -262,13 +293,30 @@ fn read<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
 /// `@copied(value)`: charges for copying the whole value.
 fn copied<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
     let value = args.pop().ok_or_else(wrong_operands)?;
+    pay_for_copy(&*value)?;
+    Ok(value)
+}
+
+/// Charges for copying `value`. Returns its size, in the units that reading it takes.
+pub(super) fn pay_for_copy(value: &dyn Val) -> Result<u64, ExecutionError> {
+    let mut size = 0;
     spend(|left| {
         let mut copies = *left / COPY_FACTOR;
-        let within_budget = measure(&*value, &mut copies);
+        let within_budget = measure(value, &mut copies);
+        size = *left / COPY_FACTOR - copies;
         *left = copies * COPY_FACTOR;
         within_budget
     })?;
-    Ok(value)
+    Ok(size)
+}
+
+pub(super) fn pay(units: u64) -> Result<(), ExecutionError> {
+    spend(|left| take(left, units))
+}
+
+/// The cost of appending `bytes` to a string.
+pub(super) fn units_to_write(bytes: u64) -> u64 {
+    1 + bytes * COPY_FACTOR / BYTES_PER_UNIT
 }
 
 /// `@place(index)`: rejects a fractional index, for which the `cel` crate would copy the whole list into its error.
@@ -291,7 +339,7 @@ fn matches_literal<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
 /// `@matches(text, pattern)`: whether a pattern that is known only at run time matches.
 fn matches_text<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
     let [text, pattern] = &args[..] else { return Err(wrong_operands()) };
-    spend(|left| take(left, UNITS_PER_PATTERN))?;
+    pay(UNITS_PER_PATTERN)?;
     let pattern = pattern.downcast_ref::<CelString>().ok_or_else(wrong_operands)?;
     let pattern = compile(pattern.inner());
     matched(text, &pattern.map_err(|error| ExecutionError::function_error("matches", error))?)
@@ -302,7 +350,7 @@ fn matched<'b, 'v>(text: &CowVal<'_, '_>, pattern: &Regex) -> CelResult<'b, 'v> 
     Ok(CowVal::owned(CelBool::from(pattern.is_match(text.inner()))))
 }
 
-fn wrong_operands() -> ExecutionError {
+pub(super) fn wrong_operands() -> ExecutionError {
     ExecutionError::function_error("condition", "a function has operands of the wrong type")
 }
 
@@ -326,9 +374,13 @@ fn take(left: &mut u64, units: u64) -> bool {
 fn measure(value: &dyn Val, left: &mut u64) -> bool {
     match value.as_builtin() {
         BuiltinRef::String(text) => take(left, 1 + text.inner().len() as u64 / BYTES_PER_UNIT),
+        BuiltinRef::Bytes(bytes) => take(left, 1 + bytes.inner().len() as u64 / BYTES_PER_UNIT),
         BuiltinRef::List(list) => take(left, 1) && list.iter().all(|item| measure(&**item, left)),
         BuiltinRef::Map(map) => {
-            take(left, 1) && map.values().all(|item| take(left, 1) && measure(&**item, left))
+            take(left, 1)
+                && map
+                    .iter()
+                    .all(|(key, item)| measure(key.inner(), left) && measure(&**item, left))
         }
         BuiltinRef::Optional(optional) => {
             take(left, 1) && optional.option().is_none_or(|inner| measure(inner, left))

@@ -57,7 +57,7 @@ impl Term {
             (_, None, [left, right]) => (left, right),
             _ => return None,
         };
-        // JSON has no separate type for unsigned numbers, and CEL does not mix them with other numbers in arithmetic.
+        // JSON has no separate type for unsigned numbers, whose arithmetic has another range.
         let unsigned = |side: &IdedExpr| matches!(side.expr, Expr::Literal(LiteralValue::UInt(_)));
         if unsigned(left) || unsigned(right) {
             return None;
@@ -135,7 +135,17 @@ impl Computed {
 }
 
 impl Operator {
-    fn of(name: &str) -> Option<Self> {
+    pub(super) fn sign(self) -> &'static str {
+        match self {
+            Self::Add => "+",
+            Self::Subtract => "-",
+            Self::Multiply => "*",
+            Self::Divide => "/",
+            Self::Remainder => "%",
+        }
+    }
+
+    pub(super) fn of(name: &str) -> Option<Self> {
         match name {
             operators::ADD => Some(Self::Add),
             operators::SUBSTRACT => Some(Self::Subtract),

@@ -177,3 +177,15 @@ fn long_integers_are_not_ordered_as_texts() {
         assert_eq!(condition.holds(&Json::or_text(scope)).ok(), expected, "{text}");
     }
 }
+
+#[test]
+fn money_and_dates_are_calculated_in_a_text() {
+    use super::template::{Expression, Template};
+    let text = "${input.whole + input.shipping} by ${timestamp(input.at) - duration('24h')}";
+    let template = Template::of_text(text, &mut |it| Expression::new(it, &["input"])).unwrap();
+    for whole in ["20", "20.0", "20.00", "2e1"] {
+        let input = format!(r#"{{"whole":{whole},"shipping":4.50,"at":"2027-03-01T09:30:00Z"}}"#);
+        let scope = serde_json::from_str(&format!(r#"{{"input":{input}}}"#)).unwrap();
+        assert_eq!(template.text(&scope).unwrap(), "24.5 by 2027-02-28T09:30:00Z");
+    }
+}

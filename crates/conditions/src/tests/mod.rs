@@ -1,7 +1,11 @@
 //! Conditions over events.
 
+mod conformance;
+mod values;
+
 use crate::{
     Condition, ConditionError, DEPTH_MAX, ENV, Subject, TEXT_BYTES_MAX,
+    meter::Metered,
     plain::{Plain, Unresolved},
 };
 use proptest::{prelude::*, sample::select};
@@ -78,8 +82,11 @@ fn bad_rules_say_what_is_wrong() {
     assert_eq!(compile(&long).unwrap_err(), ConditionError::TooLong { bytes });
     let error = compile("evnt.type == 'x'").unwrap_err().to_string();
     assert_eq!(error, "the rule `evnt.type == 'x'` uses `evnt`; the only variable is `event`");
-    for (call, name) in [("nothing(event.type)", "nothing"), ("event.type.lower() == 'x'", "lower")]
-    {
+    for (call, name) in [
+        ("nothing(event.type)", "nothing"),
+        ("math.pow(2, 3)", "math.pow"),
+        ("event.type.lower() == 'x'", "lower"),
+    ] {
         let error = compile(call).unwrap_err().to_string();
         assert_eq!(
             error,
@@ -371,8 +378,9 @@ proptest! {
     fn fast_path_agrees_with_the_cel_crate(rule in rules(), documents in prop::collection::vec(documents(), 4)) {
         let program = ENV.compile(&rule).unwrap();
         if let Some(plain) = Plain::new(program.expression(), "e") {
+            let metered = Metered::new(program.expression().clone()).unwrap();
             for document in &documents {
-                let expected = match Subject::new(document).execute(program.expression(), "e") {
+                let expected = match metered.run(|rule| Subject::new(document).execute(rule, "e")).0 {
                     Ok(cel::Value::Bool(holds)) => Ok(holds),
                     _ => Err(Unresolved::Error),
                 };
