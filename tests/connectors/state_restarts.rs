@@ -149,10 +149,7 @@ fn delayed_events_of_a_former_broker_stop_a_start_and_can_be_adopted() -> Result
         node.kill()?;
         let name = if is_embedded { "old" } else { "new" };
         system.refuses(&broker(name, &[]), former)?;
-        let node = system
-            .start(&broker(name, &[]))
-            .variable("OUTRIGGER_ALLOW_LEFTOVERS", "true")
-            .ready()?;
+        let node = system.start(&broker(name, &[])).switch("--allow-leftovers").ready()?;
         until_listed(&node, &format!("with the value {former}"), true);
         node.home.write("resources/changing.yaml", &broker(name, &[("adopts", former)]))?;
         system.until_published();

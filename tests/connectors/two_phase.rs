@@ -241,3 +241,46 @@ fn a_policy_does_not_cut_a_commit_off() -> Result<()> {
     assert_eq!(app.bodies("/t/commit").len(), 1);
     Ok(())
 }
+
+#[test]
+fn statements_see_each_other_and_can_fill_the_outbox() -> Result<()> {
+    let server = Postgres::start()?;
+    // The outbox has the trigger of an earlier release.
+    server.sql(
+        "postgres",
+        "create schema books; create table books.entries (cents int);
+         create table outbox (id bigserial primary key, pubsub text, topic text, data text);
+         create function outbox_written() returns trigger language plpgsql as $$ BEGIN PERFORM pg_notify('outbox_written', ''); RETURN NULL; END $$;
+         create trigger outbox_written after insert on outbox for each statement execute function outbox_written()",
+    )?;
+    let url = format!("postgres://postgres@127.0.0.1:{}/postgres", server.port);
+    let binding =
+        component("bank", "bindings.postgresql", &[("url", &url), ("outboxTable", "outbox")])
+            .replace("\"v2\"", "\"v1\"");
+    let app = App::subscriber("pubsub", &["booked"])?;
+    let broker = component("pubsub", "pubsub.outrigger", &[]).replace("\"v2\"", "\"v1\"");
+    let node = Start::sidecar("teller")
+        .app_port(app.port)
+        .resource("bank.yaml", &binding)
+        .resource("broker.yaml", &broker)
+        .ready()?;
+    let book = |last: &str| {
+        let statements = json!([
+            {"sql": "SET LOCAL search_path = books, public"},
+            {"sql": "INSERT INTO entries VALUES ($1)", "params": [5.0]},
+            {"sql": last},
+        ]);
+        send(
+            node.ports.http,
+            &json!({"participants": [{"binding": "bank", "statements": statements}]}),
+        )
+    };
+    assert_eq!(book("/* /* */ select */ COMMIT"), Some(409));
+    wait::eventually("a commit", || {
+        book("INSERT INTO outbox (pubsub, topic, data) VALUES ('pubsub', 'booked', '7')")
+            .filter(|it| *it == 200)
+    });
+    assert_eq!(app.wait_for("/on/booked", 1).len(), 1);
+    assert_eq!(server.sql("postgres", "select sum(cents) from books.entries")?, "5");
+    Ok(())
+}

@@ -46,7 +46,8 @@ impl SqlBinding {
         let client =
             if settings.text("outboxTable").is_some() { client.for_writes() } else { client };
         let (work, endings) = (client.clone(), PostgresClient::open(settings, context)?);
-        Ok(Self(client, Arc::new(PreparedTransactions { work, endings })))
+        let outbox_channel = settings.text("outboxTable").map(super::outbox::channel_of);
+        Ok(Self(client, Arc::new(PreparedTransactions { work, endings, outbox_channel })))
     }
 
     /// Runs a statement, and returns the number of affected rows; for a query, also the rows.

@@ -35,6 +35,8 @@ use tokio_postgres::{Row, types::Type};
 const BATCH: (usize, usize) = (100, 4 << 20);
 /// The most rows that are passed over because they, or earlier ones of their key, were refused.
 const HELD_MAX: usize = 10_000;
+/// The setting of a transaction that is going to be prepared. PostgreSQL refuses that after a notification.
+pub(super) const WILL_BE_PREPARED: &str = "outrigger.two_phase";
 /// Poll interval, for missed notifications, and the interval at which refused rows are tried again.
 const POLL: Duration = Duration::from_secs(10);
 /// First and longest delay after a failure.
@@ -386,14 +388,38 @@ impl Outbox {
     }
 
     fn channel(&self) -> String {
-        format!("{}_written", self.table.replace('.', "_"))
+        channel_of(&self.table)
+    }
+
+    /// Runs `function` if the table's trigger is one of ours that notifies in every transaction.
+    async fn update_trigger(&self, function: &str) -> Result<(), PostgresFault> {
+        let table = &self.table;
+        let channel = self.channel();
+        let is_outdated = format!(
+            "SELECT prosrc = $$ BEGIN PERFORM pg_notify('{channel}', ''); RETURN NULL; END $$ FROM pg_proc WHERE oid = to_regproc('{table}_written')"
+        );
+        let mut lease = self.client.lease(self.client.due()).await?;
+        if lease.holds(&is_outdated).await? {
+            lease.batch(function).await?;
+        }
+        Ok(())
     }
 
     /// Creates the table if it is missing.
     async fn prepare(&self) -> Result<(), PostgresFault> {
         let (table, channel) = (&self.table, self.channel());
         let exists = Sql::new("SELECT to_regclass($1) IS NOT NULL", [Type::TEXT]);
+        let function = format!(
+            "CREATE OR REPLACE FUNCTION {table}_written() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+               IF current_setting('{WILL_BE_PREPARED}', true) IS DISTINCT FROM 'on' THEN PERFORM pg_notify('{channel}', ''); END IF;
+               RETURN NULL; END $$"
+        );
         if self.client.read(&exists, &[table]).await?.first().is_some_and(|row| row.get(0)) {
+            if let Err(fault) = self.update_trigger(&function).await {
+                tracing::warn!(
+                    "two-phase commits cannot write to the outbox {table} ({fault}) until its owner runs: {function}"
+                );
+            }
             return Ok(());
         }
         let bare = table.rsplit('.').next().unwrap_or(table);
@@ -407,13 +433,17 @@ impl Outbox {
                content_type text,
                metadata jsonb,
                written_at timestamp with time zone NOT NULL DEFAULT now());
-             CREATE OR REPLACE FUNCTION {table}_written() RETURNS trigger LANGUAGE plpgsql AS
-               $$ BEGIN PERFORM pg_notify('{channel}', ''); RETURN NULL; END $$;
+             {function};
              DROP TRIGGER IF EXISTS {bare}_written ON {table};
              CREATE TRIGGER {bare}_written AFTER INSERT ON {table} FOR EACH STATEMENT EXECUTE FUNCTION {table}_written()"
         );
         self.client.lease(self.client.due()).await?.batch(&create).await
     }
+}
+
+/// The channel on which the outbox of `table` is told of new rows.
+pub(super) fn channel_of(table: &str) -> String {
+    format!("{}_written", table.to_lowercase().replace('.', "_"))
 }
 
 impl Input for Outbox {

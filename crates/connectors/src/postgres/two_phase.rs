@@ -5,6 +5,7 @@ use super::{
     client::PostgresClient,
     fault::PostgresFault,
     lease::Lease,
+    outbox::WILL_BE_PREPARED,
 };
 use outrigger_bindings::{BindingError, Statement, TwoPhase};
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -23,24 +24,47 @@ pub(super) struct PreparedTransactions {
     pub(super) work: PostgresClient,
     /// A pool of its own: all connections of the other may wait for the locks of a prepared transaction.
     pub(super) endings: PostgresClient,
+    /// Where the binding's outbox listens. Its trigger cannot notify from a prepared transaction.
+    pub(super) outbox_channel: Option<String>,
 }
 
 /// The first word of a statement, after any comments and brackets.
 fn first_word(mut sql: &str) -> String {
     loop {
         sql = sql.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
-        let after = |(open, close)| Some(sql.strip_prefix(open)?.split_once(close)?.1);
-        match [("--", "\n"), ("/*", "*/")].into_iter().find_map(after) {
-            Some(rest) => sql = rest,
-            None => {
-                return sql
-                    .chars()
-                    .take_while(char::is_ascii_alphabetic)
-                    .collect::<String>()
-                    .to_lowercase();
-            }
+        if sql.starts_with("--") {
+            sql = sql.split_once(['\n', '\r']).unwrap_or_default().1;
+        } else if sql.starts_with("/*") {
+            sql = after_block_comment(sql);
+        } else {
+            return sql
+                .chars()
+                .take_while(char::is_ascii_alphabetic)
+                .collect::<String>()
+                .to_lowercase();
         }
     }
+}
+
+/// What follows the comment with which `sql` begins. Such comments nest.
+fn after_block_comment(sql: &str) -> &str {
+    let mut depth = 0_usize;
+    let mut at = 0;
+    while let Some(pair) = sql.as_bytes().get(at..at + 2) {
+        match pair {
+            b"/*" => depth += 1,
+            b"*/" => depth -= 1,
+            _ => {
+                at += 1;
+                continue;
+            }
+        }
+        at += pair.len();
+        if depth == 0 {
+            return &sql[at..];
+        }
+    }
+    ""
 }
 
 /// The first column of the rows of `sql`.
@@ -80,31 +104,26 @@ impl PreparedTransactions {
         }
         let mut lease = self.work.lease(due).await.map_err(|fault| fault.to_string())?;
         let origin = origin(&mut lease).await.map_err(|fault| fault.to_string())?;
-        let mut ready = Vec::new();
-        for Statement { sql, params, rows_affected } in statements {
-            let describes = params.iter().any(needs_type);
-            let types = if describes {
-                lease.describe(&sql).await.map_err(|fault| fault.to_string())?
-            } else {
-                Vec::new()
-            };
-            let values: Vec<_> = params
-                .into_iter()
-                .enumerate()
-                .map(|(at, it)| Text::of(it, types.get(at)))
-                .collect();
-            ready.push((sql, values, rows_affected));
-        }
         // The server gives up the locks by itself if this host vanishes.
         let ms = due.remaining(self.work.context().world.mono()).as_millis() + 1_000;
         let limits = format!(
-            "SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}"
+            "SET LOCAL statement_timeout = {ms}; SET LOCAL idle_in_transaction_session_timeout = {ms}; SET LOCAL {WILL_BE_PREPARED} = on"
         );
         lease.begin_until(&limits, due).await.map_err(|fault| fault.to_string())?;
-        for (number, (sql, values, expected)) in (1..).zip(&ready) {
-            let count =
-                lease.run(async |object| object.execute_typed(sql, &typed(values)).await).await;
-            let count = count.map_err(|fault| format!("statement {number}: {fault}"))?;
+        for (number, Statement { sql, params, rows_affected: expected }) in (1..).zip(statements) {
+            let running = lease.run(async |object| {
+                // Only now are the tables and the search path of the earlier statements there.
+                let types = if params.iter().any(needs_type) {
+                    object.prepare(&sql).await?.params().to_vec()
+                } else {
+                    Vec::new()
+                };
+                let values = Vec::from_iter(
+                    params.into_iter().enumerate().map(|(at, it)| Text::of(it, types.get(at))),
+                );
+                object.execute_typed(&sql, &typed(&values)).await
+            });
+            let count = running.await.map_err(|fault| format!("statement {number}: {fault}"))?;
             if let Some(expected) = expected.filter(|expected| *expected != count) {
                 return Err(format!(
                     "statement {number} has affected {count} rows, not {expected}"
@@ -125,7 +144,14 @@ impl PreparedTransactions {
             if commits { ("COMMIT", "aborted") } else { ("ROLLBACK", "committed") };
         match lease.batch(&format!("{verb} PREPARED {}", quoted(name))).await {
             Err(fault) if fault.code() == Some(&SqlState::UNDEFINED_OBJECT) => {}
-            ended => return ended.map(Ok),
+            Err(fault) => return Err(fault),
+            Ok(()) => {
+                if commits && let Some(channel) = &self.outbox_channel {
+                    // If this fails, the outbox finds the rows at its next poll.
+                    drop(lease.batch(&format!("SELECT pg_notify({}, '')", quoted(channel))).await);
+                }
+                return Ok(Ok(()));
+            }
         }
         let Some((id, then)) = token.split_once('@') else { return Ok(Ok(())) };
         let (now, place) = (origin(&mut lease).await?, self.endings.place());
@@ -195,6 +221,9 @@ impl TwoPhase for PreparedTransactions {
 #[cfg(test)]
 #[test]
 fn the_first_word_is_found_behind_comments() {
+    for sql in ["/* /* */ select */ COMMIT", "-- a\rcommit --\n select", "/*/ \u{e9} */commit"] {
+        assert_eq!(first_word(sql), "commit", "{sql}");
+    }
     assert_eq!(first_word(" -- a\n /* b */ (Select 1)"), "select");
     assert_eq!(
         [first_word("/**/COMMIT"), first_word("; commit"), first_word("/* select")],
