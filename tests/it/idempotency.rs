@@ -274,3 +274,60 @@ fn a_call_that_is_still_queued_at_a_stop_leaves_its_key_free() -> Result<()> {
     assert_eq!(keyed(&pay(&app, &data).ready()?, CHARGE, "k", b"")?.text(), "0");
     Ok(())
 }
+
+#[test]
+fn a_retry_in_another_spelling_and_one_of_an_actor_are_replayed() -> Result<()> {
+    let app = App::start(|it| match &*it.path {
+        "/dapr/config" => Reply::json(&json!({"entities": ["Cart"]})),
+        "/dapr/subscribe" => Reply::status(404),
+        _ => Reply::json(&json!("done")),
+    })?;
+    let data = Folder::new("keys")?;
+    let _host = pay(&app, &data).ready()?;
+    let caller = Start::sidecar("web").components().data(data.path()).ready()?;
+    for (path, handler) in
+        [(CHARGE, "/charge"), ("/v1.0/actors/Cart/7/method/add", "/actors/Cart/7/method/add")]
+    {
+        assert_eq!(keyed(&caller, path, "k", br#"{"a":20,"b":1}"#)?.json(), "done");
+        let retry = keyed(&caller, path, "k", br#"{"b": 1, "a": 20.0}"#)?;
+        assert_eq!(
+            (retry.json(), retry.header("idempotent-replayed")),
+            (json!("done"), Some("true"))
+        );
+        assert_eq!(
+            keyed(&caller, path, "k", br#"{"a":21,"b":1}"#)?.code(),
+            "ERR_IDEMPOTENCY_MISMATCH"
+        );
+        assert_eq!(app.bodies(handler).len(), 1);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_handler_cannot_commit_after_its_compensation() -> Result<()> {
+    let (app, _) = app()?;
+    let data = Folder::new("keys")?;
+    let node = pay(&app, &data).ready()?;
+    let commit = |key: &str| {
+        let call = app
+            .seen()
+            .into_iter()
+            .find(|it| it.header("idempotency-key") == Some(key))
+            .context("no call")?;
+        let operations = json!([{"operation": "upsert", "request": {"key": key, "value": 1}}]);
+        let transaction = json!({"operations": operations, "metadata": {"inboxId": call.header("outrigger-inbox-id")}});
+        node.post("/v1.0/state/statestore/transaction", &transaction)
+    };
+    for key in ["open", "undone"] {
+        keyed(&node, "/v1.0/invoke/pay/method/broken", key, b"")?;
+    }
+    node.send(
+        "POST",
+        CHARGE,
+        &[("idempotency-key", "refund"), ("outrigger-compensates", "undone")],
+        b"",
+    )?;
+    assert_eq!([commit("open")?.status, commit("undone")?.status], [204, 410]);
+    assert!(commit("open")?.header("outrigger-already-done").is_some());
+    Ok(())
+}

@@ -274,8 +274,23 @@ fn a_failing_version_opens_only_its_own_breaker() -> Result<()> {
     let policy = "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {circuitBreakers: {b: {timeout: 10m, trip: consecutiveFailures > 1}}}, targets: {apps: {shop: {circuitBreaker: b}}}}}";
     let caller =
         Start::sidecar("guarded").resource("r.yaml", policy).data(&operator.data).ready()?;
-    eventually("the open breaker", || call(&caller, &[]).contains("circuit").then_some(()));
-    assert!((0..50).any(|_| call(&caller, &[]) == "v1"));
+    for _ in 0..2 {
+        eventually("a failure", || (call(&caller, &[]) == "v2").then_some(()));
+    }
+    assert!((0..50).all(|_| call(&caller, &[]) == "v1"));
     assert_eq!(new_app.seen().iter().filter(|it| it.path.ends_with("/work")).count(), 2);
+    Ok(())
+}
+
+#[test]
+fn a_third_version_gets_no_work_and_a_retry_leaves_the_canary() -> Result<()> {
+    let (caller, _old) = begin(&["50%:10m"])?;
+    let _new = deploy(&caller, "v2", (200, 200))?;
+    let _third = deploy(&caller, "v3", (200, 200))?;
+    eventually("the canary", || (call(&caller, &[]) == "v2").then_some(()));
+    for key in (0..100).map(|it| it.to_string()) {
+        assert_ne!(call(&caller, &[("idempotency-key", &key)]), "v3");
+        assert_eq!(call(&caller, &[("idempotency-key", &key)]), "v1");
+    }
     Ok(())
 }

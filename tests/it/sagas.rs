@@ -1,5 +1,8 @@
 //! Sagas on real processes. What faults do to them is tested in the simulation.
 
+mod changes;
+mod outcomes;
+
 use anyhow::{Result, ensure};
 use outrigger_tests::{
     App, Folder, Node, Reply, Start, app::subscriptions, eventually, wait::Stopwatch,

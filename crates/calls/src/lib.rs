@@ -45,6 +45,7 @@ mod external;
 mod fallback;
 mod fault_injection;
 mod http_client;
+pub mod identity;
 mod invoke;
 pub mod marks;
 mod opaque;
@@ -52,6 +53,7 @@ mod outbound;
 mod peers;
 mod response_cache;
 mod service_url;
+mod work_watch;
 
 #[cfg(test)]
 mod tests;
@@ -92,6 +94,7 @@ pub use peers::{
 pub use response_cache::{HttpCache, HttpCacheSettings};
 pub use service_url::ServiceUrl;
 pub use url_login::{split_login, without_secrets};
+pub use work_watch::{WatchedWork, WorkKind};
 
 /// The header that says why a request with an idempotency key was not handled.
 pub const IDEMPOTENCY: &str = "outrigger-idempotency";

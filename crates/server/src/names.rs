@@ -81,17 +81,19 @@ pub const STAMP: &str = "outrigger-stamp";
 /// runtime reads and removes it.
 pub const FLAGS: &str = "outrigger-flags";
 /// Header: the key under which a request is handled once.
-pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+pub const IDEMPOTENCY_KEY: &str = outrigger_calls::identity::KEY;
 /// Header of a response that was stored for an earlier request with the same key.
 pub const IDEMPOTENT_REPLAYED: &str = "idempotent-replayed";
 /// Header of a response: why a request was refused for its key.
 pub const IDEMPOTENCY: &str = outrigger_calls::IDEMPOTENCY;
 /// Header: the key of the request that this one undoes.
-pub const COMPENSATES: &str = "outrigger-compensates";
+pub const COMPENSATES: &str = outrigger_calls::identity::COMPENSATES;
 /// The header with the phase of a two-phase commit, in a call of a participant.
 pub const PHASE: &str = outrigger_calls::marks::TRANSACTION_PHASE;
 /// The request header with the id of the saga instance that makes a call.
-pub const SAGA_ID: &str = "outrigger-saga-id";
+pub const SAGA_ID: &str = outrigger_calls::identity::SAGA;
+/// In a call with an idempotency key: the [`INBOX_ID`] with which its handler commits its effect once.
+pub const INBOX_ID_HEADER: &str = "outrigger-inbox-id";
 /// The response header with the saga instance for which a state key is pending.
 pub const PENDING: &str = "outrigger-pending";
 /// The metadata with which a state request chooses what happens if a key is pending.

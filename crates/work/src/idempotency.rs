@@ -9,6 +9,8 @@
 //! A request whose effect is a commit of this key space needs no claim: it adds a [`Receipt`] to that commit. For any other,
 //! [`Keys::run`] commits a claim before it, and the response after it. A crash between the two leaves the outcome unknown.
 
+mod steps;
+
 use crate::{AHEAD_MAX, RETRY_DELAY};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Wall};
@@ -35,6 +37,21 @@ const STORED_WITHIN: Duration = Duration::from_secs(600);
 pub struct Keys {
     space: Space,
     lease: Duration,
+    details: Arc<Details>,
+}
+
+/// What else is known of a [`Request`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Details {
+    /// A hash of what it means. A request with another fingerprint and the same meaning is a retry.
+    pub meaning: Option<Bytes>,
+    /// Where the step of a saga that it is has its record; see [`Keys::close_step`].
+    pub step: Option<Bytes>,
+    /// The same for the step that it undoes.
+    pub undone_step: Option<Bytes>,
+    /// When its first attempt was sent, if that has been interrupted.
+    pub first_sent: Option<Wall>,
 }
 
 /// A request with a key.
@@ -95,6 +112,11 @@ struct Entry {
     is_suspected: bool,
     #[prost(bool, tag = "6")]
     is_undone: bool,
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    meaning: Option<Bytes>,
+    /// Only in the record of a step: the entries that its attempts have claimed.
+    #[prost(bytes = "bytes", repeated, tag = "8")]
+    entries: Vec<Bytes>,
 }
 
 impl Entry {
@@ -108,25 +130,58 @@ impl Entry {
         }
     }
 
-    fn known_to(&self, request: &Request, now: Wall) -> Known {
-        let is_same = self.is_undone || self.fingerprint == request.fingerprint;
-        if is_same { self.state(now) } else { Known::Different }
+    /// Whether a handler of its request may still commit an effect.
+    fn is_open(&self) -> bool {
+        !self.is_undone && self.response.is_none()
     }
 }
 
-type Step<T> = Result<T, TransactError<StoreFault>>;
+type Decided<T> = Result<T, TransactError<StoreFault>>;
 
 impl Keys {
     /// The keys in `space`.
     #[must_use]
     pub fn new(space: Space) -> Self {
-        Self { space, lease: LEASE }
+        Self { space, lease: LEASE, details: Arc::default() }
     }
 
     /// Sets how long the claim of a process that does not respond lasts.
     #[must_use]
     pub fn with_lease(self, lease: Duration) -> Self {
         Self { lease, ..self }
+    }
+
+    /// The same keys, for a request with these details.
+    #[must_use]
+    pub fn with_details(&self, details: Details) -> Self {
+        Self { details: Arc::new(details), ..self.clone() }
+    }
+
+    /// Whether the process that has claimed the entry `key` has not said how its request has ended. If that process is only cut off,
+    /// it stores the response when it is back.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn may_get_response(&self, key: &Bytes) -> Result<bool, StoreFault> {
+        Ok(self
+            .stored(key)
+            .await?
+            .is_none_or(|entry| entry.holder != 0 || entry.response.is_some()))
+    }
+
+    /// Whether the request of the entry `key` has neither a response nor a compensation yet.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn is_open(&self, key: &Bytes) -> Result<bool, StoreFault> {
+        Ok(self.stored(key).await?.is_none_or(|entry| entry.is_open()))
+    }
+
+    /// The receipt that lets a commit in `space` happen only while the entry `key` [is open](Self::is_open); `None` if that is
+    /// another key space.
+    #[must_use]
+    pub fn while_open(&self, space: &Space, key: Bytes) -> Option<Receipt> {
+        self.receipt_in(space, key, None)
     }
 
     /// What is known of `request`; `None` if its key is new.
@@ -138,20 +193,26 @@ impl Keys {
         request: &'a Request,
     ) -> BoxFuture<'a, Result<Option<Known>, StoreFault>> {
         Box::pin(async move {
-            let stored = self.space.snapshot(Level::Linearizable).await?.get(&request.key).await?;
-            Ok(self.live(stored)?.map(|entry| entry.known_to(request, self.space.now())))
+            Ok(self.stored(&request.key).await?.map(|entry| self.known_from(&entry, request)))
         })
     }
 
     /// The receipt with which a commit in `space` stores `response` for `request`; `None` if that is another key space.
     #[must_use]
     pub fn receipt(&self, space: &Space, request: &Request, response: Bytes) -> Option<Receipt> {
-        let (fingerprint, response) = (request.fingerprint.clone(), Some(response));
-        let entry = Entry { fingerprint, response, ..Entry::default() };
+        let entry = Entry { response: Some(response), ..self.entry_of(request) };
+        self.receipt_in(
+            space,
+            request.key.clone(),
+            Some(self.put(request.lifetime, &request.key, &entry)),
+        )
+    }
+
+    fn receipt_in(&self, space: &Space, key: Bytes, write: Option<Write>) -> Option<Receipt> {
         Arc::ptr_eq(space.engine(), self.space.engine()).then(|| Receipt {
             keys: self.clone(),
-            key: request.key.clone(),
-            write: self.put(request, &request.key, &entry),
+            key,
+            write: write.map(Box::new),
             is_taken: Arc::default(),
         })
     }
@@ -202,32 +263,39 @@ impl Keys {
         request: &Request,
         holder: u64,
         suspects: &AtomicBool,
-    ) -> Step<Option<Known>> {
-        let now = self.space.now();
-        let own = self.inspect(&tx, request, &request.key).await?;
+    ) -> Decided<Option<Known>> {
+        let lifetime = request.lifetime;
+        let own = self.inspect(&tx, lifetime, &request.key).await?;
         suspects.store(own.as_ref().is_some_and(|it| it.is_suspected), Ordering::Relaxed);
-        match own.map(|entry| entry.known_to(request, now)) {
+        let may_have_expired =
+            self.details.first_sent.is_some_and(|it| self.space.now().since(it) >= lifetime);
+        let known = own.map(|entry| self.known_from(&entry, request));
+        match known.or(may_have_expired.then_some(Known::Interrupted)) {
             Some(Known::Interrupted) if request.repeats_interrupted => {}
             Some(known) => return Ok(Some(known)),
             None => {}
         }
-        if let Some(undone) = &request.undoes {
-            match self.inspect(&tx, request, undone).await?.map(|entry| entry.state(now)) {
-                Some(Known::UnderWay) => return Ok(Some(Known::UnderWay)),
-                Some(Known::Answered(_)) => {}
-                _ => tx.write(self.put(
-                    request,
-                    undone,
-                    &Entry { is_undone: true, ..Entry::default() },
-                )),
-            }
+        if !self
+            .undo(&tx, lifetime, self.details.undone_step.as_ref(), request.undoes.as_ref())
+            .await?
+        {
+            return Ok(Some(Known::UnderWay));
         }
-        tx.write(self.put(request, &request.key, &self.held(request, holder)));
+        if !self.join_step(&tx, request).await? {
+            return Ok(Some(Known::Undone));
+        }
+        tx.write(self.put(lifetime, &request.key, &self.held(request, holder)));
         Ok(None)
     }
 
+    fn known_from(&self, entry: &Entry, request: &Request) -> Known {
+        let means_the_same = entry.meaning.is_some() && entry.meaning == self.details.meaning;
+        let is_same = entry.is_undone || entry.fingerprint == request.fingerprint || means_the_same;
+        if is_same { entry.state(self.space.now()) } else { Known::Different }
+    }
+
     /// Reads an entry, and gives a claim that has expired its last lease.
-    async fn inspect(&self, tx: &Tx, request: &Request, key: &Bytes) -> Step<Option<Entry>> {
+    async fn inspect(&self, tx: &Tx, lifetime: Duration, key: &Bytes) -> Decided<Option<Entry>> {
         let (mut entry, now) = (self.read(tx, key).await?, self.space.now());
         let has_expired = |it: &Entry| !it.is_suspected && it.held_until_ms <= now.0;
         // The store's time has been set back since.
@@ -238,7 +306,7 @@ impl Keys {
             && (has_expired(entry) || is_from_future(entry))
         {
             (entry.is_suspected, entry.held_until_ms) = (true, now.plus(self.lease).0);
-            tx.write(self.put(request, key, entry));
+            tx.write(self.put(lifetime, key, entry));
         }
         Ok(entry)
     }
@@ -248,7 +316,8 @@ impl Keys {
             if self.read(&tx, &request.key).await?.is_some_and(|entry| entry.holder == holder) {
                 tx.relaxed();
                 tx.making_room();
-                tx.write(self.put(request, &request.key, &self.held(request, holder)));
+                self.join_step(&tx, request).await?;
+                tx.write(self.put(request.lifetime, &request.key, &self.held(request, holder)));
             }
             Ok(())
         };
@@ -259,11 +328,11 @@ impl Keys {
         }
     }
 
-    async fn end(&self, tx: Tx, request: &Request, holder: u64, ending: &Ending) -> Step<()> {
+    async fn end(&self, tx: Tx, request: &Request, holder: u64, ending: &Ending) -> Decided<()> {
         if self.read(&tx, &request.key).await?.is_none_or(|entry| entry.holder != holder) {
             return Ok(());
         }
-        let mut entry = Entry { fingerprint: request.fingerprint.clone(), ..Entry::default() };
+        let mut entry = self.entry_of(request);
         match ending {
             Ending::Answered(response) => entry.response = Some(response.clone()),
             Ending::Interrupted => {}
@@ -273,7 +342,7 @@ impl Keys {
                 return Ok(());
             }
         }
-        tx.write(self.put(request, &request.key, &entry));
+        tx.write(self.put(request.lifetime, &request.key, &entry));
         Ok(())
     }
 
@@ -297,18 +366,25 @@ impl Keys {
 
     fn held(&self, request: &Request, holder: u64) -> Entry {
         let held_until_ms = self.space.now().plus(self.lease).0;
+        Entry { holder, held_until_ms, ..self.entry_of(request) }
+    }
+
+    fn entry_of(&self, request: &Request) -> Entry {
         Entry {
             fingerprint: request.fingerprint.clone(),
-            holder,
-            held_until_ms,
+            meaning: self.details.meaning.clone(),
             ..Entry::default()
         }
     }
 
+    async fn stored(&self, key: &Bytes) -> Result<Option<Entry>, StoreFault> {
+        Ok(self.live(self.space.snapshot(Level::Linearizable).await?.get(key).await?)?)
+    }
+
     /// The write of an entry. A claim outlasts a lifetime that is shorter than its lease.
-    fn put(&self, request: &Request, key: &Bytes, entry: &Entry) -> Write {
+    fn put(&self, lifetime: Duration, key: &Bytes, entry: &Entry) -> Write {
         let from = self.space.now().max(Wall(entry.held_until_ms));
-        let expires_at = Some(from.plus(request.lifetime));
+        let expires_at = Some(from.plus(lifetime));
         Write::Put { key: key.clone(), value: entry.encode_record(), expires_at }
     }
 
@@ -322,7 +398,7 @@ impl Keys {
         stored.map(|it| Entry::decode_record(it.bytes)).transpose()
     }
 
-    async fn transact<T, F: Future<Output = Step<T>>>(
+    async fn transact<T, F: Future<Output = Decided<T>>>(
         &self,
         body: impl FnMut(Tx) -> F,
     ) -> Result<T, StoreFault> {
@@ -336,7 +412,8 @@ impl Keys {
 pub struct Receipt {
     keys: Keys,
     key: Bytes,
-    write: Write,
+    /// `None` for one of [`Keys::while_open`].
+    write: Option<Box<Write>>,
     is_taken: Arc<AtomicBool>,
 }
 
@@ -346,13 +423,14 @@ impl Receipt {
     /// # Errors
     /// When the store cannot be read.
     pub async fn add_to<E>(&self, tx: &Tx) -> Result<bool, TransactError<E>> {
-        let is_new = self.keys.read(tx, &self.key).await?.is_none();
-        if is_new {
-            tx.write(self.write.clone());
-        } else {
+        let entry = self.keys.read(tx, &self.key).await?;
+        let is_free = entry.is_none_or(|entry| self.write.is_none() && entry.is_open());
+        if !is_free {
             self.is_taken.store(true, Ordering::Relaxed);
+        } else if let Some(write) = &self.write {
+            tx.write(Write::clone(write));
         }
-        Ok(is_new)
+        Ok(is_free)
     }
 
     /// Whether [`Receipt::add_to`] has found the key taken.

@@ -55,7 +55,9 @@ impl Block for RolloutsBlock {
             host.part().get_or_init(StandbyKnown::default).0.cancel();
             drop(host.world.spawn(
                 "rollouts",
-                Box::pin(async move { _ = stop.run_until_cancelled(follower.run()).await }),
+                Box::pin(
+                    async move { _ = stop.run_until_cancelled(Box::pin(follower.run())).await },
+                ),
             ));
         })
     }

@@ -1,25 +1,70 @@
-//! The outcomes of a version, and how they compare with those of another: by failures, latency and hangs, for calls and for events.
+//! The outcomes of a version, by kind of work.
 
 use crate::tables::{Counts, Outcomes};
-use outrigger_resilience::rollout::Sample;
+use outrigger_calls::WorkKind;
+use outrigger_kernel::Wall;
 use std::time::Duration;
 
 /// The buckets of `times` from one duration to twice that.
-const PER_DOUBLING: usize = 4;
-/// The first bucket that can count as slow: above 27 ms. Below that, scheduling decides more than the app.
-const SLOW_MIN: usize = 20;
-/// The first that can count as hanging: above 4.9 s.
-const HANGING_MIN: usize = 50;
-/// The share of slow outcomes below which latency is not judged, since a few slow ones come together.
-const SLOW_SHARE_MIN: f64 = 0.05;
-/// The timed outcomes that each version needs for that. With fewer, the share must be larger by as much.
-const TIMED_ENOUGH: u64 = 100;
+pub(crate) const PER_DOUBLING: usize = 4;
+const BUCKET_MAX: f64 = 100.0;
 
-fn bucket(took: Duration) -> usize {
-    ((took.as_secs_f64() * 1_000.0).log2() * PER_DOUBLING as f64).ceil().clamp(0.0, 100.0) as usize
+/// Where an outcome is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Work(WorkKind),
+    /// With the hash of the topic.
+    Event(u32),
 }
 
-fn millis(bucket: usize) -> f64 {
+/// What is judged by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Work(WorkKind),
+    /// The events of the topics that both versions have had.
+    Events,
+    /// Those of the topics that only the new version has had.
+    NewTopics,
+}
+
+impl Kind {
+    /// All kinds, with their names.
+    pub(crate) const ALL: [(Self, &str); 9] = [
+        (Self::Work(WorkKind::Calls), "calls"),
+        (Self::Events, "events"),
+        (Self::NewTopics, "events of new topics"),
+        (Self::Work(WorkKind::SagaSteps), "saga steps"),
+        (Self::Work(WorkKind::Jobs), "jobs"),
+        (Self::Work(WorkKind::Bindings), "binding events"),
+        (Self::Work(WorkKind::Activities), "activities"),
+        (Self::Work(WorkKind::Workflows), "workflows"),
+        (Self::Work(WorkKind::Actors), "actor turns"),
+    ];
+
+    /// Its number in a stored rollout.
+    pub(crate) fn number(self) -> u32 {
+        match self {
+            Self::Work(kind) => kind as u32,
+            Self::Events => 100,
+            Self::NewTopics => 101,
+        }
+    }
+
+    /// Whether each piece goes to a version by chance. Other work goes by its name, so the two versions get different work.
+    pub(crate) fn is_drawn(self) -> bool {
+        matches!(
+            self,
+            Self::Work(WorkKind::Calls | WorkKind::SagaSteps) | Self::Events | Self::NewTopics
+        )
+    }
+}
+
+fn bucket(took: Duration) -> usize {
+    ((took.as_secs_f64() * 1_000.0).log2() * PER_DOUBLING as f64).ceil().clamp(0.0, BUCKET_MAX)
+        as usize
+}
+
+pub(crate) fn millis(bucket: usize) -> f64 {
     (bucket as f64 / PER_DOUBLING as f64).exp2()
 }
 
@@ -28,27 +73,46 @@ fn add(buckets: &mut Vec<u64>, (bucket, count): (usize, &u64)) {
     buckets[bucket] += count;
 }
 
-fn sum_from(buckets: &[u64], first: usize) -> u64 {
+pub(crate) fn sum_from(buckets: &[u64], first: usize) -> u64 {
     buckets.iter().skip(first).sum()
 }
 
 impl Outcomes {
-    pub(crate) fn record(&mut self, took: Option<Duration>, has_failed: bool) {
-        (self.count, self.failed) = (self.count + 1, self.failed + u64::from(has_failed));
-        took.into_iter().for_each(|took| add(&mut self.times, (bucket(took), &1)));
+    pub(crate) fn record(&mut self, now: Wall, took: Option<Duration>, has_failed: bool) {
+        self.add(&Self {
+            count: 1,
+            failed: has_failed.into(),
+            first_ms: now.0,
+            last_ms: now.0,
+            ..Self::default()
+        });
+        if let Some(took) = took {
+            add(&mut self.times, (bucket(took), &1));
+        }
     }
 
     pub(crate) fn record_open(&mut self, age: Duration) {
         add(&mut self.open, (bucket(age), &1));
     }
 
-    fn add(&mut self, other: &Self) {
-        (self.count, self.failed) = (self.count + other.count, self.failed + other.failed);
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.count += other.count;
+        self.failed += other.failed;
+        self.first_ms =
+            [self.first_ms, other.first_ms].into_iter().filter(|it| *it > 0).min().unwrap_or(0);
+        self.last_ms = self.last_ms.max(other.last_ms);
         other.times.iter().enumerate().for_each(|it| add(&mut self.times, it));
         other.open.iter().enumerate().for_each(|it| add(&mut self.open, it));
     }
 
-    fn p99(&self) -> Option<usize> {
+    pub(crate) fn sum<'a>(all: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut sum = Self::default();
+        all.into_iter().for_each(|it| sum.add(it));
+        sum
+    }
+
+    /// The bucket within which 99 % ended.
+    pub(crate) fn p99(&self) -> Option<usize> {
         let mut above = sum_from(&self.times, 0) / 100;
         self.times
             .iter()
@@ -58,131 +122,64 @@ impl Outcomes {
     pub(crate) fn p99_ms(&self) -> Option<f64> {
         self.p99().map(|it| millis(it).round())
     }
-
-    fn compare(&self, old: &Self, kind: &'static str) -> impl Iterator<Item = Comparison> + use<> {
-        let by = |what, sample: &dyn Fn(&Self) -> Sample| Comparison {
-            kind,
-            what,
-            new: sample(self),
-            old: sample(old),
-        };
-        let twice = old.p99().map(|p99| p99 + PER_DOUBLING + 1);
-        let slow = twice.map(|it| it.max(SLOW_MIN)).map(|at| {
-            by(Bad::Slow(at), &|it| Sample {
-                count: sum_from(&it.times, 0),
-                bad: sum_from(&it.times, at),
-            })
-        });
-        let slow = slow.filter(|it| {
-            let timed = it.new.count.min(it.old.count).min(TIMED_ENOUGH);
-            it.new.rate() * timed as f64 >= SLOW_SHARE_MIN * TIMED_ENOUGH as f64
-        });
-        let at = twice.unwrap_or(0).max(HANGING_MIN);
-        // Those that have ended as late count for the old version, whose rare long handlers may not be running just now.
-        let mut hanging = by(Bad::Hanging(at), &|it| Sample {
-            count: it.count + sum_from(&it.open, at),
-            bad: sum_from(&it.open, at),
-        });
-        hanging.old.bad += sum_from(&old.times, at);
-        [by(Bad::Failed, &|it| Sample { count: it.count, bad: it.failed }), hanging]
-            .into_iter()
-            .chain(slow)
-    }
-}
-
-/// What makes an outcome bad; perhaps from a bucket on.
-#[derive(Clone, Copy, Debug)]
-enum Bad {
-    Failed,
-    Slow(usize),
-    Hanging(usize),
-}
-
-/// One respect in which two versions are compared.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Comparison {
-    kind: &'static str,
-    what: Bad,
-    pub(crate) new: Sample,
-    pub(crate) old: Sample,
-}
-
-impl Comparison {
-    /// Whether the new version has outcomes that hang, and the old one has had none as long.
-    pub(crate) fn hangs_alone(&self) -> bool {
-        matches!(self.what, Bad::Hanging(_))
-            && self.new.bad > 0
-            && self.old.bad == 0
-            && self.old.count > 0
-    }
-
-    pub(crate) fn describe(&self) -> String {
-        let Self { kind, what, new, old } = self;
-        let what = match what {
-            Bad::Failed => "failed".to_owned(),
-            Bad::Slow(at) => format!("took more than {:.0} ms", millis(at - 1)),
-            Bad::Hanging(at) => format!("had not ended after {:.0} s", millis(at - 1) / 1_000.0),
-        };
-        format!(
-            "{} of its {} {kind} {what}, and {} of {} of the old version",
-            new.bad, new.count, old.bad, old.count
-        )
-    }
 }
 
 impl Counts {
-    /// Changes the outcomes of calls, or those of the events of a `topic`.
-    pub(crate) fn change(&mut self, topic: Option<u32>, change: impl Fn(&mut Outcomes)) {
-        let Some(topic) = topic else { return change(&mut self.calls) };
-        change(&mut self.events);
-        change(self.topics.entry(topic).or_default());
+    pub(crate) fn change(&mut self, source: Source, change: impl Fn(&mut Outcomes)) {
+        match source {
+            Source::Work(WorkKind::Calls) => change(&mut self.calls),
+            Source::Work(kind) => change(self.others.entry(kind as u32).or_default()),
+            Source::Event(topic) => {
+                change(&mut self.events);
+                change(self.topics.entry(topic).or_default());
+            }
+        }
+    }
+
+    pub(crate) fn of_work(&self, kind: WorkKind) -> Outcomes {
+        match kind {
+            WorkKind::Calls => self.calls.clone(),
+            other => self.others.get(&(other as u32)).cloned().unwrap_or_default(),
+        }
+    }
+
+    pub(crate) fn of_topics(&self, is_wanted: impl Fn(&u32) -> bool) -> Outcomes {
+        Outcomes::sum(self.topics.iter().filter(|(topic, _)| is_wanted(topic)).map(|(_, it)| it))
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
         self.calls.add(&other.calls);
         self.events.add(&other.events);
         other.topics.iter().for_each(|(topic, it)| self.topics.entry(*topic).or_default().add(it));
+        other.others.iter().for_each(|(kind, it)| self.others.entry(*kind).or_default().add(it));
     }
 
-    pub(crate) fn count(&self) -> u64 {
-        self.calls.count + self.events.count
+    /// The number of all outcomes and of all failures.
+    pub(crate) fn total(&self) -> Outcomes {
+        let all = || [&self.calls, &self.events].into_iter().chain(self.others.values());
+        Outcomes {
+            count: all().map(|it| it.count).sum(),
+            failed: all().map(|it| it.failed).sum(),
+            ..Outcomes::default()
+        }
     }
 
-    /// Its events of the topics that `other` has had too, and the rest.
-    fn events_beside(&self, other: &Self) -> [Outcomes; 2] {
-        let mut parts = [Outcomes::default(), Outcomes::default()];
-        // A runtime of an earlier release does not tell topics apart.
-        if [self, other].iter().any(|it| it.topics.is_empty() && it.events != parts[1]) {
-            parts[0].add(&self.events);
-        } else {
-            for (topic, it) in &self.topics {
-                parts[usize::from(!other.topics.contains_key(topic))].add(it);
+    /// Forgets the outcomes of one kind.
+    pub(crate) fn forget(&mut self, kind: Kind) {
+        match kind {
+            Kind::Work(kind) => self.change(Source::Work(kind), |it| *it = Outcomes::default()),
+            Kind::Events | Kind::NewTopics => {
+                self.topics
+                    .values_mut()
+                    .chain([&mut self.events])
+                    .for_each(|it| *it = Outcomes::default());
             }
         }
-        parts
     }
 
-    /// The number of its outcomes that can be compared with those of `old`, if that has any.
-    pub(crate) fn count_beside(&self, old: &Self) -> u64 {
-        if old.count() == 0 {
-            self.count()
-        } else {
-            self.calls.count + self.events_beside(old)[0].count
-        }
-    }
-
-    /// A topic that one version alone has says nothing about the other, except that a new one should not fail.
-    pub(crate) fn compare(&self, old: &Self) -> impl Iterator<Item = Comparison> {
-        let ([shared, added], [of_old, _]) = (self.events_beside(old), old.events_beside(self));
-        let added = Comparison {
-            kind: "events of new topics",
-            what: Bad::Failed,
-            new: Sample { count: added.count, bad: added.failed },
-            old: Sample { count: old.count(), bad: old.calls.failed + old.events.failed },
-        };
-        self.calls
-            .compare(&old.calls, "calls")
-            .chain(shared.compare(&of_old, "events"))
-            .chain([added])
+    /// Forgets the work that has not ended. It is counted when it ends.
+    pub(crate) fn clear_open(&mut self) {
+        let named = self.topics.values_mut().chain(self.others.values_mut());
+        named.chain([&mut self.calls, &mut self.events]).for_each(|it| it.open.clear());
     }
 }

@@ -5,15 +5,19 @@ use crate::{
     tables::{App, Phase, ROLLOUTS, Report, Rollout},
     tally::Tally,
 };
+use outrigger_calls::WorkKind;
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_server::Host;
 use outrigger_work::until_done;
+use outrigger_workflow::Workflows;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// The pause between two turns, and the longest between two reports and between two looks at the SLO.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(3));
+/// How soon the other runtimes have read a change.
+const NOTICED_WITHIN: Duration = Duration::from_millis(250);
 /// How long the store must have worked before the lack of reports counts.
 const STEADY_AFTER: Duration = Duration::from_secs(15);
 /// After this time without an instance, the versions that a rollout has replaced may be deployed again like any other.
@@ -45,6 +49,7 @@ impl Follower {
     pub(crate) fn new(host: &Arc<Host>, rollouts: Rollouts) -> Self {
         let tally = Tally::new(&host.world);
         host.metrics.observe_deliveries_with(Arc::clone(&tally) as _);
+        host.metrics.watch_work_with(tally.watch(WorkKind::Calls));
         Self {
             host: Arc::clone(host),
             rollouts,
@@ -58,8 +63,30 @@ impl Follower {
         self.host.metadata.profile().borrow().version.clone()
     }
 
+    /// Has this version held back if it appears during the rollout of another, before any caller finds it ready.
+    async fn introduce_itself(&self) -> Result<(), StoreFault> {
+        let version = self.version();
+        while let Some((rollout, _)) = self.rollouts.read(&self.app).await?
+            && rollout.is_stranger(&version)
+        {
+            if self
+                .rollouts
+                .replace(&self.app, Some(&rollout), Some(&rollout.holding_back(&version)))
+                .await?
+            {
+                tracing::warn!(
+                    "the version {version:?} gets no work until it is rolled out, since the rollout of {} is running",
+                    rollout.version
+                );
+                self.host.world.sleep(NOTICED_WITHIN).await;
+            }
+        }
+        Ok(())
+    }
+
     /// Reads all rollouts, and puts them in force here.
     pub(crate) async fn read(&self) -> Result<(), StoreFault> {
+        self.introduce_itself().await?;
         let (all, revision) = self.rollouts.all().await?;
         let had_work = |(namespace, id): &App, rollout: &Rollout| {
             let split = self.host.directory.split(&format!("{id}.{namespace}"));
@@ -80,7 +107,7 @@ impl Follower {
         let round = own.as_ref().filter(|it| it.is_running()).map(|it| it.round);
         self.tally.set_round(round, own.as_ref().is_some_and(|it| it.version == self.version()));
         if let Some(channel) = &self.host.app {
-            channel.set_watch(round.map(|_| Arc::clone(&self.tally) as _));
+            channel.set_watch(round.map(|_| self.tally.watch(WorkKind::Calls)));
         }
         self.stand_by(own.as_ref());
         self.own.send_replace(own);
@@ -161,7 +188,12 @@ impl Follower {
             let ready_ms =
                 if is_ready { self.rollouts.0.now().0 } else { last.map_or(0, |it| it.ready_ms) };
             let started_ms = last.map_or_else(|| self.rollouts.0.now().0, |it| it.started_ms);
-            let report = Report { round, version: self.version(), ready_ms, counts, started_ms };
+            // A worker that restarts is no missing worker.
+            let had_worker =
+                last.is_some_and(|it| it.round == round && it.has_worker == Some(true));
+            let has_worker = Workflows::of(host).map(|it| had_worker || it.workers() > 0);
+            let report =
+                Report { round, version: self.version(), ready_ms, counts, started_ms, has_worker };
             self.rollouts.report(&self.app, turn.instance, &report).await?;
             turn.reported = Some((now, report));
         }

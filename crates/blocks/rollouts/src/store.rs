@@ -2,7 +2,8 @@
 
 use crate::{
     api::codes,
-    progress::{Next, Seen},
+    progress::Next,
+    seen::Seen,
     tables::{App, REPORTS, ROLLOUTS, Report, Rollout},
 };
 use outrigger_kernel::Deadline;

@@ -8,6 +8,7 @@
 use outrigger_keyspace::Table;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The namespace and the id of an app.
 pub(crate) type App = (String, String);
@@ -67,15 +68,13 @@ pub(crate) struct Rollout {
     /// When baking began.
     #[prost(uint64, tag = "12")]
     pub(crate) baking_since_ms: u64,
-    /// The outcomes of the old version when it last had work.
+    /// The outcomes of the old version in earlier rounds. Field 14 is retired.
     #[prost(message, required, tag = "13")]
     pub(crate) baseline: Counts,
-    #[prost(bool, tag = "14")]
-    pub(crate) was_checked: bool,
-    /// The other versions that were seen.
+    /// The versions that it replaces.
     #[prost(string, repeated, tag = "15")]
     pub(crate) old: Vec<String>,
-    /// The versions that have lost this or an earlier rollout.
+    /// The versions that have lost this or an earlier rollout, or have appeared during one.
     #[prost(string, repeated, tag = "16")]
     pub(crate) losers: Vec<String>,
     /// Why it was rolled back.
@@ -86,6 +85,15 @@ pub(crate) struct Rollout {
     pub(crate) absences: u32,
     #[prost(bool, tag = "19")]
     pub(crate) is_absent: bool,
+    /// The outcomes of the new version in earlier rounds.
+    #[prost(message, required, tag = "20")]
+    pub(crate) earlier: Counts,
+    /// The numbers of the kinds of work that are being checked.
+    #[prost(uint32, repeated, tag = "21")]
+    pub(crate) suspected: Vec<u32>,
+    /// Those that have passed a check.
+    #[prost(uint32, repeated, tag = "22")]
+    pub(crate) checked: Vec<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -112,6 +120,9 @@ pub(crate) struct Report {
     /// When its runtime first reported.
     #[prost(uint64, tag = "5")]
     pub(crate) started_ms: u64,
+    /// Whether a worker of workflows is connected. Earlier releases do not say.
+    #[prost(bool, optional, tag = "6")]
+    pub(crate) has_worker: Option<bool>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -122,7 +133,10 @@ pub(crate) struct Counts {
     pub(crate) events: Outcomes,
     /// Those events again, by a hash of their topic.
     #[prost(btree_map = "uint32, message", tag = "3")]
-    pub(crate) topics: std::collections::BTreeMap<u32, Outcomes>,
+    pub(crate) topics: BTreeMap<u32, Outcomes>,
+    /// The other kinds of work, by their numbers.
+    #[prost(btree_map = "uint32, message", tag = "4")]
+    pub(crate) others: BTreeMap<u32, Outcomes>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -137,4 +151,9 @@ pub(crate) struct Outcomes {
     /// The same for those that have not ended yet, by their age. They are not in `count`.
     #[prost(uint64, repeated, tag = "4")]
     pub(crate) open: Vec<u64>,
+    /// When the first and the last of them ended; 0 if that is not known.
+    #[prost(uint64, tag = "5")]
+    pub(crate) first_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub(crate) last_ms: u64,
 }

@@ -1,7 +1,7 @@
 //! [`Tally`]: the outcomes of this instance in the current round.
 
-use crate::tables::Counts;
-use outrigger_calls::CallWatch;
+use crate::{counts::Source, tables::Counts};
+use outrigger_calls::{CallWatch, WorkKind};
 use outrigger_kernel::{Mono, World};
 use outrigger_server::observation::{Observation, Observer, Outcome};
 use outrigger_work::Tracker;
@@ -25,8 +25,8 @@ struct Tallied {
     round: Option<u64>,
     is_new: bool,
     counts: Counts,
-    /// What has begun in this round and not ended: its topic if it is an event, and when it began.
-    open: Tracker<(Option<u32>, Mono)>,
+    /// What has begun in this round and not ended: where it counts, and when it began.
+    open: Tracker<(Source, Mono)>,
     /// How many there have been in all rounds, and when the first was.
     all: (u64, Option<Mono>),
 }
@@ -46,6 +46,10 @@ impl Tally {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn watch(self: &Arc<Self>, kind: WorkKind) -> Arc<dyn CallWatch> {
+        Arc::new(KindWatch { tally: Arc::clone(self), kind })
+    }
+
     /// Begins anew if the round is another. `is_new` is whether this instance has the new version.
     pub(crate) fn set_round(&self, round: Option<u64>, is_new: bool) {
         let mut state = self.state();
@@ -58,13 +62,13 @@ impl Tally {
     pub(crate) fn read(&self) -> (u64, Counts) {
         let (state, now) = (self.state(), self.world.mono());
         let mut counts = state.counts.clone();
-        for (topic, began) in state.open.select(|it| Some(*it)) {
-            counts.change(topic, |it| it.record_open(now.since(began)));
+        for (source, began) in state.open.select(|it| Some(*it)) {
+            counts.change(source, |it| it.record_open(now.since(began)));
         }
         (state.round.unwrap_or(0), counts)
     }
 
-    fn record(&self, topic: Option<u32>, took: Duration, has_failed: bool) {
+    fn record(&self, source: Source, took: Duration, has_failed: bool) {
         let Tallied { round: Some(_), is_new, counts, all, .. } = &mut *self.state() else {
             return;
         };
@@ -72,23 +76,37 @@ impl Tally {
         all.0 += 1;
         let is_warm =
             !*is_new || all.0 > WARM_UP.0 || now.since(*all.1.get_or_insert(now)) > WARM_UP.1;
-        counts.change(topic, |it| it.record(is_warm.then_some(took), has_failed));
+        // A workflow mostly waits for others.
+        let is_timed = is_warm && source != Source::Work(WorkKind::Workflows);
+        counts.change(source, |it| {
+            it.record(self.world.wall(), is_timed.then_some(took), has_failed)
+        });
     }
 }
 
-impl CallWatch for Tally {
+/// Counts one kind of work.
+struct KindWatch {
+    tally: Arc<Tally>,
+    kind: WorkKind,
+}
+
+impl CallWatch for KindWatch {
     fn begin(&self) -> Box<dyn Send + Sync> {
-        Box::new(self.state().open.add((None, self.world.mono())))
+        Box::new(self.tally.state().open.add((Source::Work(self.kind), self.tally.world.mono())))
     }
 
     fn end(&self, took: Duration, has_failed: bool) {
-        self.record(None, took, has_failed);
+        self.tally.record(Source::Work(self.kind), took, has_failed);
+    }
+
+    fn of_kind(&self, kind: WorkKind) -> Option<Arc<dyn CallWatch>> {
+        self.tally.state().round.map(|_| self.tally.watch(kind))
     }
 }
 
 /// There are 256 hashes, so that a report stays small.
-fn hashed(topic: &str) -> Option<u32> {
-    Some((outrigger_resilience::sticky_key(topic.as_bytes()) % 256) as u32)
+fn hashed(topic: &str) -> Source {
+    Source::Event((outrigger_resilience::sticky_key(topic.as_bytes()) % 256) as u32)
 }
 
 impl Observer for Tally {

@@ -1,19 +1,18 @@
-//! Simulated rollouts: the real decisions, on ten calls a second. `OUTRIGGER_SEEDS` sets how many of each kind.
+//! Single decisions of a rollout. Whole rollouts are in `simulated`.
+
+mod simulated;
 
 use crate::{
+    counts::Source,
     progress::Next,
     store::Rollouts,
     tables::{Counts, Outcomes, Phase, Report, Rollout, Step},
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Space, memory::Memory};
-use outrigger_resilience::sticky_key;
 use std::time::Duration;
 
 const MINUTE: u64 = 60_000;
-
-/// The chance that a call fails and its usual time in milliseconds, by whether the new version gets it and by the minute.
-type Release = fn(bool, u64) -> (f64, f64);
 
 fn plan(steps: &[(f64, u64)]) -> Rollout {
     let steps = steps
@@ -37,82 +36,6 @@ fn reports(round: u64, ready_ms: u64) -> [Report; 2] {
         ready_ms,
         ..Report::default()
     })
-}
-
-fn run(mut rollout: Rollout, release: Release, seed: u64) -> Rollout {
-    let (mut drawn, mut all) = (seed << 32, reports(0, 0));
-    let mut draw = || {
-        drawn += 1;
-        (sticky_key(&drawn.to_le_bytes()) >> 11) as f64 / (1_u64 << 53) as f64
-    };
-    for now in (1..600 * MINUTE).step_by(500) {
-        let mut has_failed = false;
-        for _ in 0..5 {
-            let is_new = draw() * 100.0 < rollout.percent();
-            let (chance, millis) = release(is_new, now / MINUTE);
-            let (is_failure, took) =
-                (draw() < chance, Duration::from_secs_f64(millis * -(1.0 - draw()).ln() / 1_000.0));
-            all[usize::from(is_new)].counts.calls.record(Some(took), is_failure);
-            has_failed |= is_failure && is_new;
-        }
-        // Only a failure of the new version can tip the test of failures.
-        if has_failed || now % 5_000 == 1 {
-            all.iter_mut().for_each(|it| it.ready_ms = now);
-            if let Next::Become(next) = rollout.next(&rollout.seen(&all), Wall(now), None, true) {
-                (all, rollout) = (reports(next.round, 0), *next);
-            }
-        }
-        if !rollout.is_running() {
-            return rollout;
-        }
-    }
-    panic!("seed {seed} has not ended: {rollout:?}");
-}
-
-/// The share of canaries and blue/green rollouts that are rolled back.
-fn rolled_back(release: Release) -> f64 {
-    let seeds: u64 = std::env::var("OUTRIGGER_SEEDS").map_or(20, |it| it.parse().unwrap());
-    let plans = [plan(&[(5.0, 5), (25.0, 5), (50.0, 5)]), plan(&[(0.0, 1)])];
-    let count = (0..seeds)
-        .filter(|seed| {
-            run(plans[usize::from(seed % 4 == 3)].clone(), release, *seed).phase()
-                == Phase::RolledBack
-        })
-        .count();
-    eprintln!("{count} of {seeds} were rolled back");
-    count as f64 / seeds as f64
-}
-
-#[test]
-fn a_good_release_stays() {
-    assert!(rolled_back(|_, _| (0.005, 20.0)) <= 0.005);
-}
-
-#[test]
-fn a_good_release_outlasts_outages_in_its_steps_and_while_it_bakes() {
-    assert!(
-        rolled_back(|_, minute| if matches!(minute, 3..5 | 12 | 20..23) {
-            (0.4, 300.0)
-        } else {
-            (0.005, 20.0)
-        }) <= 0.005
-    );
-}
-
-#[test]
-fn a_release_that_fails_one_call_in_twenty_goes_back() {
-    assert_eq!(rolled_back(|is_new, _| (if is_new { 0.05 } else { 0.001 }, 20.0)), 1.0);
-}
-
-#[test]
-fn a_release_that_is_slow_or_fails_only_while_it_bakes_goes_back() {
-    assert_eq!(rolled_back(|is_new, _| (0.001, if is_new { 200.0 } else { 20.0 })), 1.0);
-    let late = run(
-        plan(&[(50.0, 5)]),
-        |is_new, minute| (if is_new && minute > 8 { 0.2 } else { 0.001 }, 20.0),
-        1,
-    );
-    assert!(late.cause().contains("calls failed") && late.losers == ["2"], "{late:?}");
 }
 
 #[test]
@@ -187,7 +110,9 @@ fn verdict(new: impl Fn(&mut Outcomes), ready_ms: [u64; 2]) -> Option<(Phase, St
     for (report, ready_ms) in all.iter_mut().zip(ready_ms) {
         report.ready_ms = ready_ms;
         let count = if ready_ms > 0 { 200 } else { 0 };
-        (0..count).for_each(|_| report.counts.calls.record(Some(Duration::from_millis(20)), false));
+        (0..count).for_each(|_| {
+            report.counts.calls.record(Wall(1), Some(Duration::from_millis(20)), false)
+        });
     }
     new(&mut all[1].counts.calls);
     match rollout.next(&rollout.seen(&all), Wall(MINUTE), None, true) {
@@ -212,8 +137,11 @@ fn a_version_that_hangs_has_died_or_fails_alone_does_not_win() {
 #[test]
 fn a_few_failures_begin_a_check_and_one_that_divides_nothing_ends() {
     let next = |phase: Phase, outcomes: [(u64, u64); 2]| {
-        let (rollout, mut all) =
-            (Rollout { phase: phase.into(), ..plan(&[(0.0, 1)]) }, reports(0, MINUTE));
+        let mut rollout = Rollout { phase: phase.into(), ..plan(&[(0.0, 1)]) };
+        if phase == Phase::Checking {
+            rollout.earlier.calls = Outcomes { count: 5, failed: 5, ..Outcomes::default() };
+        }
+        let mut all = reports(0, MINUTE);
         all.iter_mut()
             .zip(outcomes)
             .for_each(|(it, own)| (it.counts.calls.count, it.counts.calls.failed) = own);
@@ -233,7 +161,7 @@ fn a_slow_version_is_checked_although_the_old_one_has_had_few_calls() {
     let with = |rollout: &Rollout, side: usize, count, millis| {
         let mut all = reports(rollout.round, MINUTE);
         let took = Some(Duration::from_millis(millis));
-        (0..count).for_each(|_| all[side].counts.calls.record(took, false));
+        (0..count).for_each(|_| all[side].counts.calls.record(Wall(1), took, false));
         rollout.seen(&all)
     };
     let stepping = Rollout { phase: Phase::Stepping.into(), ..plan(&[(0.0, 1)]) };
@@ -250,19 +178,23 @@ fn a_topic_of_one_version_neither_hides_failures_nor_counts_as_slow() {
         for (&(topic, failed, millis), at) in
             topics.iter().flat_map(|it| (0..300).map(move |at| (it, at)))
         {
-            counts.change(Some(topic), |it| {
-                it.record(Some(Duration::from_millis(millis)), at < failed)
+            counts.change(Source::Event(topic), |it| {
+                it.record(Wall(1), Some(Duration::from_millis(millis)), at < failed)
             });
         }
         counts
     };
-    let is_worse =
-        |new, old| counts(new).compare(&counts(old)).any(|it| it.new.is_worse_than(it.old));
+    let is_worse = |new, old| {
+        let rollout = plan(&[(50.0, 1)]);
+        let mut all = reports(0, 0);
+        all[0].counts = counts(old);
+        all[1].counts = counts(new);
+        rollout.trials(&rollout.seen(&all)).iter().any(|it| it.worse_now().is_some())
+    };
     let plain = &[(1, 0, 10)];
     assert!(!is_worse(&[(1, 0, 10), (2, 0, 1_000)], plain));
     assert!(is_worse(&[(1, 0, 10), (2, 100, 10)], plain));
     assert!(is_worse(&[(1, 60, 10)], &[(1, 0, 10), (2, 150, 10)]));
-    assert_eq!(counts(&[(2, 0, 10)]).count_beside(&counts(plain)), 0);
 }
 
 #[test]
@@ -301,4 +233,32 @@ async fn the_report_of_an_absent_instance_outlasts_the_note_of_its_absence() {
     rollouts.report(&app, 7, &reports(0, MINUTE)[1]).await.unwrap();
     rollouts.replace(&app, Some(&stepping), Some(&absent)).await.unwrap();
     assert!(rollouts.read(&app).await.unwrap().unwrap().1.new.is_ready(Wall(MINUTE)));
+}
+
+#[test]
+fn a_version_that_appears_meanwhile_is_held_back() {
+    let rollout =
+        Rollout { phase: Phase::Stepping.into(), old: vec!["1".to_owned()], ..plan(&[(10.0, 5)]) };
+    let third = Report { version: "3".to_owned(), ..Report::default() };
+    let Next::Become(next) = rollout.next(&rollout.seen([&third]), Wall(1), None, false) else {
+        panic!("it waits")
+    };
+    assert_eq!(["1", "2", "3"].map(|it| next.rank(it)), [0, 1, 2]);
+    assert!(next.rolled_back(String::new(), Wall(2)).rank("3") > 0);
+}
+
+#[test]
+fn a_version_without_a_worker_does_not_win() {
+    let baking = Rollout { phase: Phase::Baking.into(), bake_ms: 0, ..plan(&[(0.0, 1)]) };
+    let next = |now| {
+        let [mut old, mut new] = reports(0, now);
+        old.counts.change(Source::Work(outrigger_calls::WorkKind::Activities), |it| {
+            it.record(Wall(1), None, false)
+        });
+        old.has_worker = Some(true);
+        new.has_worker = Some(false);
+        baking.next(&baking.seen([&old, &new]), Wall(now), None, true)
+    };
+    assert_eq!(next(MINUTE / 2), Next::Wait("a worker of workflows at 2".to_owned()));
+    assert!(matches!(next(MINUTE), Next::Become(it) if it.cause().contains("no worker")));
 }

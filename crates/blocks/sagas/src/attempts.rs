@@ -2,9 +2,11 @@
 
 use crate::{
     facts::{End, Try, parsed},
-    task::{Failure, FailureKind, PAYLOAD_BYTES_MAX, Task, Work, asked_pause},
+    interrupted::Interruption,
+    task::{Failure, FailureKind, PAYLOAD_BYTES_MAX, PENDING_FOR, Task, Work, asked_pause},
     walk::{Progress, Walk, in_micros},
 };
+use outrigger_calls::identity;
 use outrigger_proto::workflows::{
     ScheduleTaskAction, TimerOriginActivityRetry, create_timer_action::Origin,
     workflow_action::WorkflowActionType,
@@ -18,7 +20,8 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The default number of attempts, for an action that can be given up and for one that cannot.
-const ATTEMPTS: (u32, u32) = (5, 20);
+const ATTEMPTS: u32 = 5;
+const REQUIRED_ATTEMPTS: u32 = 20;
 /// The default first and longest pause after a failure.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 /// The shortest pause while the target is away.
@@ -54,6 +57,55 @@ pub(crate) struct Act<'a> {
     pub(crate) compensates: Option<&'a str>,
 }
 
+impl Act<'_> {
+    /// Whether it can no longer be given up.
+    fn is_required(&self, tally: &Tally) -> bool {
+        self.mode == Mode::Required || self.mode == Mode::Pivot && tally.is_open
+    }
+
+    fn retries(&self) -> Retries {
+        self.action.map(|it| it.retry).unwrap_or_default()
+    }
+}
+
+/// The last attempt at an action, which has failed.
+struct LastAttempt<'a> {
+    attempt: &'a Try,
+    /// The number of all attempts.
+    count: usize,
+    /// The position and the time of its end.
+    position: usize,
+    at_us: u64,
+    failure: Failure,
+}
+
+impl LastAttempt<'_> {
+    /// Whether no further attempt is made unasked.
+    fn is_final(&self, act: &Act<'_>, tally: &Tally) -> bool {
+        let by_default = if act.is_required(tally) { REQUIRED_ATTEMPTS } else { ATTEMPTS };
+        matches!(self.failure.0, FailureKind::Unknown | FailureKind::Invalid)
+            || tally.failures >= act.retries().attempts.unwrap_or(by_default)
+    }
+
+    fn pause_us(&self, act: &Act<'_>, tally: &Tally) -> u64 {
+        tally
+            .pause_us(&act.retries(), act.action.is_none(), self.at_us)
+            .max(in_micros(asked_pause(&self.failure.1)))
+    }
+
+    /// A key whose response is settled would get that response again.
+    fn next_key(&self) -> NextKey {
+        let is_settled = matches!(self.failure.0, FailureKind::Refused | FailureKind::Unknown);
+        if is_settled || Bug::ChangeSagaKeys.is_planted() { NextKey::New } else { NextKey::Same }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NextKey {
+    Same,
+    New,
+}
+
 /// What the attempts so far add up to.
 #[derive(Default)]
 pub(crate) struct Tally {
@@ -67,13 +119,15 @@ pub(crate) struct Tally {
     failures: u32,
     /// Since when the failures have been such as do not count.
     away_since_us: Option<u64>,
+    interruption: Option<Interruption>,
 }
 
 impl Tally {
     fn add(&mut self, kind: FailureKind, at_us: u64) {
         self.may_have_effect |= kind.may_have_effect() && !Bug::ForgetUnknownSteps.is_planted();
         self.is_open = kind.may_have_effect() || self.is_open && kind != FailureKind::Refused;
-        self.failures += u32::from(kind.counts());
+        // A question about an interrupted attempt is no new attempt.
+        self.failures += u32::from(kind.counts() && self.interruption.is_none());
         self.away_since_us = self.away_since_us.or(Some(at_us)).filter(|_| !kind.counts());
     }
 
@@ -126,13 +180,18 @@ impl Walk<'_> {
         let (facts, mut tally) = (self.facts, Tally::default());
         let tries = facts.tries.get(act.name).map_or(&[][..], Vec::as_slice);
         let timeout_us = in_micros(act.timeout.unwrap_or(TIMEOUT));
-        let due_us =
-            (tries.first().map_or(facts.now_us, |it| it.at_us) + timeout_us).min(act.limit_us);
+        let due_us = self.due_us(act, tries, timeout_us).min(act.limit_us);
         for (index, attempt) in tries.iter().enumerate() {
             let Some(end) = self.end_of(act, (index, attempt), (due_us, timeout_us)) else {
                 tally.may_have_effect = true;
                 let is_abandoned = attempt.end.is_some() && act.mode == Mode::Abortable;
                 self.is_busy |= attempt.end.is_none();
+                if let Some(it) = &tally.interruption
+                    && it.is_of(attempt)
+                    && it.verdict(facts, act.name, index).is_none()
+                {
+                    self.note(act.name, &it.why, it.at_us, true);
+                }
                 let cancelled = is_abandoned.then(|| self.cancelled()).flatten();
                 return (cancelled.unwrap_or(Progress::Waiting), tally);
             };
@@ -148,18 +207,50 @@ impl Walk<'_> {
                 Err(failure) => failure,
             };
             tally.add(failure.0, end.at_us);
+            tally.interruption = Interruption::after(
+                tally.interruption.take(),
+                index + 1,
+                attempt,
+                &failure,
+                end.at_us,
+            );
             if index + 1 == tries.len() {
-                let last = (attempt, tries.len(), end.position, end.at_us);
-                return (self.after_failure(act, last, &failure, &mut tally, due_us), tally);
+                let last = LastAttempt {
+                    attempt,
+                    count: tries.len(),
+                    position: end.position,
+                    at_us: end.at_us,
+                    failure,
+                };
+                let progress = if act.is_required(&tally) {
+                    self.insist(act, &last, &mut tally)
+                } else {
+                    self.retry_or_fail(act, &last, &tally, due_us)
+                };
+                return (progress, tally);
             }
             if facts.verdict(act.name, index + 1).is_some() {
                 tally.failures = 0;
             }
-            if act.mode == Mode::Required || act.mode == Mode::Pivot && tally.is_open {
+            if act.is_required(&tally) {
                 self.note(act.name, &failure.1, end.at_us, false);
             }
         }
         (self.begin(act, work, (due_us, timeout_us)), tally)
+    }
+
+    /// When the time for all attempts is over. The wait for a lock begins when a key is found pending, so an outage does not use it up.
+    fn due_us(&self, act: &Act<'_>, tries: &[Try], timeout_us: u64) -> u64 {
+        let first_us = tries.first().map_or(self.facts.now_us, |it| it.at_us);
+        // A saga that compensates stays timed out, whichever release has decided that.
+        if act.action.is_some() || self.facts.first_undo.is_some() {
+            return first_us + timeout_us;
+        }
+        let is_pending = |it: &&Try| matches!(&it.end, Some(End { result: Err(Failure(_, why)), .. }) if why.starts_with(PENDING_FOR));
+        tries
+            .iter()
+            .find(is_pending)
+            .map_or(first_us + timeout_us.max(in_micros(TIMEOUT)), |it| it.at_us + timeout_us)
     }
 
     fn begin(
@@ -243,66 +334,126 @@ impl Walk<'_> {
         Some(End { position: self.fired(&timer)?, at_us, result })
     }
 
-    /// Decides what follows the last attempt, which is given with the number of all, and the position and time of its end.
-    fn after_failure(
+    /// What follows the failure of an action that can be given up until `due_us`.
+    fn retry_or_fail(
         &mut self,
         act: &Act<'_>,
-        (last, count, position, at_us): (&Try, usize, usize, u64),
-        Failure(kind, why): &Failure,
-        tally: &mut Tally,
-        mut due_us: u64,
+        last: &LastAttempt<'_>,
+        tally: &Tally,
+        due_us: u64,
     ) -> Progress {
-        let (facts, retry) = (self.facts, act.action.map(|it| it.retry).unwrap_or_default());
-        let is_required = act.mode == Mode::Required || act.mode == Mode::Pivot && tally.is_open;
-        let attempts = retry.attempts.unwrap_or(if is_required { ATTEMPTS.1 } else { ATTEMPTS.0 });
-        let is_final = matches!(kind, FailureKind::Unknown | FailureKind::Invalid)
-            || tally.failures >= attempts;
-        // A key whose answer is settled would get that answer again.
-        let is_settled = matches!(kind, FailureKind::Refused | FailureKind::Unknown)
-            || Bug::ChangeSagaKeys.is_planted();
-        let key = if is_settled {
-            format!("{}:{}:{}", facts.run, act.name, count + 1)
-        } else {
-            last.key.clone()
-        };
-        if is_required {
-            due_us = u64::MAX;
-            let mut skips = facts.commands(act.name).filter(|(word, _)| *word == "skip");
-            let skip = skips.find(|(_, at)| *at > last.position);
-            match skip.into_iter().chain(facts.verdict(act.name, count)).min_by_key(|(_, at)| *at) {
-                Some(("skip", at)) => {
-                    tally.is_skipped = true;
-                    return self.done(act.name, at, Json::NULL);
-                }
-                Some(("fail", at)) => {
-                    let why =
-                        format!("the step {} was given up by an operator after: {why}", act.name);
-                    return self.fail(at, why);
-                }
-                Some(_) => return self.schedule(act.name, key, last.task.clone()),
-                None => self.note(act.name, why, at_us, is_final),
-            }
-            if is_final {
-                return Progress::Waiting;
-            }
-        } else if *kind == FailureKind::Refused || is_final {
-            let verb = if *kind == FailureKind::Refused { "was refused" } else { "failed" };
-            return self.fail(position, format!("the step {} {verb}: {why}", act.name));
+        let Failure(kind, why) = &last.failure;
+        if *kind == FailureKind::Refused {
+            self.refuse(last.position, format!("the step {} was refused: {why}", act.name))
+        } else if last.is_final(act, tally) {
+            self.fail(last.position, format!("the step {} failed: {why}", act.name))
         } else if let Some(failed) =
             self.cancelled().or_else(|| self.timed_out(act.name, due_us, why))
         {
-            return failed;
+            failed
+        } else {
+            let pause_us = last.pause_us(act, tally).min(due_us.saturating_sub(last.at_us));
+            self.retry_after(act, last, tally, last.next_key(), pause_us)
         }
-        let timer = format!("{} ({count})", act.name);
+    }
+
+    /// What follows the failure of one that cannot.
+    fn insist(&mut self, act: &Act<'_>, last: &LastAttempt<'_>, tally: &mut Tally) -> Progress {
+        let facts = self.facts;
+        let why = &last.failure.1;
+        let (seen_from, verdict) = match &tally.interruption {
+            Some(it) => (it.position, it.verdict(facts, act.name, last.count)),
+            None => (last.attempt.position, facts.verdict(act.name, last.count)),
+        };
+        let skip = facts.commands(act.name).find(|(word, at)| *word == "skip" && *at > seen_from);
+        // A retry that has been followed by an attempt is no longer ahead of a skip.
+        let is_spent = |(word, at): &(&str, usize)| *word == "retry" && *at < last.attempt.position;
+        let order = skip.into_iter().chain(verdict).min_by_key(|order| (is_spent(order), order.1));
+        match (order, &tally.interruption) {
+            (Some(("skip", at)), _) => {
+                tally.is_skipped = true;
+                self.done(act.name, at, Json::NULL)
+            }
+            (Some(("fail", at)), _) => self.fail(
+                at,
+                format!("the step {} was given up by an operator after: {why}", act.name),
+            ),
+            (Some(_), None) => self.retry(act, last, tally, last.next_key()),
+            // The response may have been stored since the last question.
+            (Some(retry), Some(_)) if !is_spent(&retry) => {
+                self.retry(act, last, tally, NextKey::Same)
+            }
+            (Some(_), Some(_)) if last.failure.is_interruption() => {
+                self.retry(act, last, tally, NextKey::New)
+            }
+            (None, Some(it)) => {
+                self.note(act.name, &it.why, it.at_us, true);
+                it.pause_us(last.at_us).map_or(Progress::Waiting, |pause_us| {
+                    self.retry_after(act, last, tally, NextKey::Same, pause_us)
+                })
+            }
+            _ if order.is_none() && last.is_final(act, tally) => {
+                self.note(act.name, why, last.at_us, true);
+                Progress::Waiting
+            }
+            _ => {
+                self.note(act.name, why, last.at_us, false);
+                self.retry_after(act, last, tally, last.next_key(), last.pause_us(act, tally))
+            }
+        }
+    }
+
+    fn retry_after(
+        &mut self,
+        act: &Act<'_>,
+        last: &LastAttempt<'_>,
+        tally: &Tally,
+        key: NextKey,
+        pause_us: u64,
+    ) -> Progress {
+        let timer = format!("{} ({})", act.name, last.count);
         if self.fired(&timer).is_some() {
-            return self.schedule(act.name, key, last.task.clone());
+            return self.retry(act, last, tally, key);
         }
-        let origin =
-            Origin::ActivityRetry(TimerOriginActivityRetry { task_execution_id: last.key.clone() });
-        let pause_us =
-            tally.pause_us(&retry, act.action.is_none(), at_us).max(in_micros(asked_pause(why)));
-        self.timer(&timer, (at_us + pause_us).min(due_us), Some(origin));
+        let origin = TimerOriginActivityRetry { task_execution_id: last.attempt.key.clone() };
+        self.timer(&timer, last.at_us + pause_us, Some(Origin::ActivityRetry(origin)));
         Progress::Waiting
+    }
+
+    /// Schedules the task of the last attempt again. A call says which attempt it is, so that it leaves a failing canary.
+    fn retry(
+        &mut self,
+        act: &Act<'_>,
+        last: &LastAttempt<'_>,
+        tally: &Tally,
+        key: NextKey,
+    ) -> Progress {
+        let facts = self.facts;
+        let mut text = last.attempt.task.clone();
+        let tries = facts.tries.get(act.name).map_or(&[][..], Vec::as_slice);
+        if let Ok(mut task) = serde_json::from_str::<Task>(&text) {
+            let due_us =
+                self.due_us(act, tries, task.timeout_ms.saturating_mul(1_000)).min(act.limit_us);
+            task.until_ms = task.until_ms.and(Some(due_us.div_ceil(1_000)));
+            if let Work::Call { headers, .. } = &mut task.work {
+                // Attempts that have only waited are not numbered, or they would use up the turns of the old version.
+                headers
+                    .insert(identity::ATTEMPT.to_owned(), (tally.failures.max(1) + 1).to_string());
+                let first = tries.iter().find(|it| it.key == last.attempt.key);
+                if key == NextKey::New {
+                    headers.remove(identity::FIRST_SENT);
+                } else if let (Some(first), Some(_)) = (first, &tally.interruption) {
+                    headers
+                        .insert(identity::FIRST_SENT.to_owned(), (first.at_us / 1_000).to_string());
+                }
+            }
+            text = serde_json::to_string(&task).unwrap_or(text);
+        }
+        let key = match key {
+            NextKey::Same => last.attempt.key.clone(),
+            NextKey::New => format!("{}:{}:{}", facts.run, act.name, last.count + 1),
+        };
+        self.schedule(act.name, key, text)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The description of the block, and its part in the life of an app.
 
 use crate::{
+    EXTENSION,
     api::{self, Duties},
     command::Command,
 };
@@ -12,6 +13,7 @@ use outrigger_server::{
     problems::{Apps, ListedProblem},
     recovery::Recovery,
 };
+use outrigger_workflow::Workflows;
 use std::{sync::Arc, time::Duration};
 
 /// The block of sagas, and of what starts workflows.
@@ -34,6 +36,9 @@ impl Block for SagasBlock {
 
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Store(space.clone()));
+        if let Some(workflows) = Workflows::of(host) {
+            let _engine = workflows.extension(EXTENSION);
+        }
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {

@@ -18,7 +18,7 @@ use outrigger_resources::{
 use outrigger_server::idempotency::digest;
 use outrigger_work::{Scan, until_done};
 use outrigger_workflow::{
-    self as workflow, Destination, REPEATED, Until, WorkflowError, Workflows,
+    self as workflow, Destination, Extension, REPEATED, Until, WorkflowError, Workflows,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,6 +28,9 @@ use std::{
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+/// Sagas as a kind of workflow.
+pub const EXTENSION: Extension = Extension::new("sagas", "saga", WorkflowError::NotForSagas);
 
 /// How many turns and how many attempts one process has in flight.
 const CONCURRENCY: [usize; 2] = [128, 4_096];
@@ -136,7 +139,7 @@ impl Sagas {
             versions.insert(name.to_owned(), version);
         }
         let (stored, space) = (CancellationToken::new(), self.0.space.clone());
-        self.0.workflows.set_sagas(versions.clone(), stored.clone());
+        self.0.workflows.extension(EXTENSION).define(versions.clone(), stored.clone());
         self.spawn(async move {
             for (key, value) in &rows {
                 let store = || async {
@@ -165,7 +168,7 @@ impl Sagas {
             };
             let rows = until_done(self.world(), "sagas", read).await;
             if !rows.is_empty() && !std::mem::replace(&mut is_working, true) {
-                workflows.expect_sagas();
+                workflows.extension(EXTENSION).expect_instances();
                 self.spawn(self.clone().work());
             }
             let topics = rows.into_iter().flat_map(|row| row.value.reply_topics);
@@ -186,7 +189,7 @@ impl Sagas {
     }
 
     async fn work(self) {
-        let engine = self.0.workflows.sagas();
+        let engine = self.0.workflows.extension(EXTENSION);
         let mut items = engine.connect(&[], CONCURRENCY);
         while let Some(workflow::WorkItem { work, completion_token }) = items.next().await {
             match work {
@@ -219,6 +222,10 @@ impl Sagas {
                     Some(pb::TaskFailureDetails {
                         error_type,
                         error_message,
+                        is_non_retriable: matches!(
+                            kind,
+                            FailureKind::Refused | FailureKind::Conflict
+                        ),
                         ..Default::default()
                     }),
                 )
@@ -233,7 +240,7 @@ impl Sagas {
             failure_details,
             completion_token,
         };
-        self.0.workflows.sagas().activity_done(response);
+        self.0.workflows.extension(EXTENSION).activity_done(response);
     }
 
     async fn perform(&self, request: &pb::ActivityRequest) -> Result<Json, Failure> {
@@ -283,7 +290,7 @@ impl Sagas {
     /// # Errors
     /// When the store fails.
     pub async fn reply(&self, id: &str, key: &str, event: &Json) -> Result<(), WorkflowError> {
-        let engine = self.0.workflows.sagas();
+        let engine = self.0.workflows.extension(EXTENSION);
         let found = engine.get(id, Until::Now, false).await?;
         if found.is_some_and(|it| key.split(':').next() == Some(&it.instance.run)) {
             engine.raise(id, &reply_name(key), Some(event.to_string())).await?;
@@ -296,7 +303,7 @@ impl Sagas {
     /// # Errors
     /// See [`Refusal`].
     pub async fn order(&self, id: &str, order: Order) -> Result<String, Refusal> {
-        let engine = self.0.workflows.sagas();
+        let engine = self.0.workflows.extension(EXTENSION);
         let found = engine.get(id, Until::Now, false).await?;
         let instance = found.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?.instance;
         let facts = Facts::of(&engine.history(id).await?);

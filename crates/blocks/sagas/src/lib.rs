@@ -13,6 +13,7 @@
 //! | `facts.rs` | what a history says, by the names of actions and timers |
 //! | `walk.rs` | a turn: forward through the steps, and backward after a failure; pure |
 //! | `attempts.rs` | the attempts at one action: repeated, given up, or handed to an operator; pure |
+//! | `interrupted.rs` | asking for the response to an attempt that was interrupted; pure |
 //! | `task.rs` | what an attempt is given, and how it can fail |
 //! | `engine.rs`, `tables.rs` | the stored definitions, and the worker |
 //! | `api/` | the real actions, triggers, replies, announcements and routes; the first three also for workflows in code |
@@ -27,12 +28,13 @@ mod block;
 mod command;
 mod engine;
 mod facts;
+mod interrupted;
 mod restored;
 mod tables;
 mod task;
 mod walk;
 
 pub use block::SagasBlock;
-pub use engine::{Order, Refusal, Sagas};
+pub use engine::{EXTENSION, Order, Refusal, Sagas};
 pub use task::{Actions, Attempt, Failure, FailureKind, Task, Work};
 pub use walk::Status;

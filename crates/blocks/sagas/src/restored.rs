@@ -1,6 +1,6 @@
 //! The rulings of an operator on sagas that a restore has [stopped](outrigger_workflow::restored).
 
-use crate::{SagasBlock, engine::stored_definition, facts::Facts, walk::decide};
+use crate::{EXTENSION, SagasBlock, engine::stored_definition, facts::Facts, walk::decide};
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_server::{
@@ -11,7 +11,7 @@ use outrigger_workflow::{Workflows, restored};
 
 impl Recovery for SagasBlock {
     fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
-        Box::pin(restored::unfinished(space, true, max))
+        Box::pin(restored::unfinished_of(space, Some(EXTENSION), max))
     }
 
     fn rule<'a>(
@@ -22,7 +22,7 @@ impl Recovery for SagasBlock {
     ) -> BoxFuture<'a, Result<(), RulingError>> {
         Box::pin(async move {
             let workflows = Workflows::new(space.clone(), &work.app);
-            let engine = workflows.sagas();
+            let engine = workflows.extension(EXTENSION);
             if ruling != Ruling::Undo {
                 return restored::rule(engine, &work.id, ruling).await;
             }

@@ -128,6 +128,8 @@ pub trait Actions: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure(pub FailureKind, pub String);
 
+/// What the reason begins with when another saga has the key of a lock.
+pub(crate) const PENDING_FOR: &str = "a key is pending for";
 /// What the reason of a failure ends with, before a number of seconds, if its target has asked for a pause.
 const ASKS_FOR: &str = "; Retry-After: ";
 

@@ -69,6 +69,14 @@ pub(crate) enum Progress {
     Failed,
 }
 
+/// Why a saga compensates.
+struct Setback {
+    position: usize,
+    why: String,
+    /// Whether a service or a person has decided against it, which is no outage.
+    is_refusal: bool,
+}
+
 /// A step that has to be compensated if the saga fails.
 struct Begun<'a> {
     name: String,
@@ -110,8 +118,8 @@ pub(crate) struct Walk<'a> {
     is_pivot_open: bool,
     /// The position at which the steps so far were done.
     reached: usize,
-    /// The first failure, with its position.
-    failure: Option<(usize, String)>,
+    /// The first failure.
+    failure: Option<Setback>,
     begun: Vec<Begun<'a>>,
     status: Status,
 }
@@ -142,10 +150,10 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
         other => other,
     };
     let is_compensating = walk.failure.is_some();
-    if let Some((_, why)) = walk.failure.take() {
+    if let Some(setback) = walk.failure.take() {
         walk.wanted.clear();
         if !walk.is_busy {
-            walk.compensate(why);
+            walk.compensate(setback);
         }
     } else if let Progress::Done(output) = progress {
         let result = Some(output.to_string()).filter(|it| it.len() <= PAYLOAD_BYTES_MAX);
@@ -338,7 +346,7 @@ impl<'a> Walk<'a> {
                 Err(Failure(_, why)) if self.is_past_pivot => failure = Some((why, event.at_us)),
                 Err(Failure(_, why)) => {
                     return self
-                        .fail(event.position, format!("the step {name} was refused: {why}"));
+                        .refuse(event.position, format!("the step {name} was refused: {why}"));
                 }
             }
         }
@@ -371,7 +379,8 @@ impl<'a> Walk<'a> {
         self.act(&self.plain(name, place), &|_| Err(why.to_owned())).0
     }
 
-    fn compensate(&mut self, mut report: String) {
+    fn compensate(&mut self, setback: Setback) {
+        let mut report = setback.why;
         for Begun { name, key, compensation, scope } in
             std::mem::take(&mut self.begun).into_iter().rev()
         {
@@ -396,8 +405,12 @@ impl<'a> Walk<'a> {
             );
         }
         let error_type = "Compensated".to_owned();
-        let failure =
-            pb::TaskFailureDetails { error_type, error_message: report, ..Default::default() };
+        let failure = pb::TaskFailureDetails {
+            error_type,
+            error_message: report,
+            is_non_retriable: setback.is_refusal,
+            ..Default::default()
+        };
         self.end(OrchestrationStatus::Failed, None, Some(failure));
     }
 
@@ -425,8 +438,16 @@ impl<'a> Walk<'a> {
     }
 
     pub(crate) fn fail(&mut self, position: usize, why: String) -> Progress {
-        if self.failure.as_ref().is_none_or(|(first, _)| position < *first) {
-            self.failure = Some((position, why));
+        self.set_back(Setback { position, why, is_refusal: false })
+    }
+
+    pub(crate) fn refuse(&mut self, position: usize, why: String) -> Progress {
+        self.set_back(Setback { position, why, is_refusal: true })
+    }
+
+    fn set_back(&mut self, setback: Setback) -> Progress {
+        if self.failure.as_ref().is_none_or(|first| setback.position < first.position) {
+            self.failure = Some(setback);
         }
         self.status = Status::default();
         Progress::Failed
@@ -435,7 +456,7 @@ impl<'a> Walk<'a> {
     /// Fails if an operator has cancelled the saga, and it can still be undone.
     pub(crate) fn cancelled(&mut self) -> Option<Progress> {
         let (_, position) = self.facts.commands("").find(|(word, _)| *word == "cancel")?;
-        (!self.is_past_pivot).then(|| self.fail(position, "the saga was cancelled".to_owned()))
+        (!self.is_past_pivot).then(|| self.refuse(position, "the saga was cancelled".to_owned()))
     }
 
     /// Fails if it is too late for the action `name`, which has last failed for the reason `why`.

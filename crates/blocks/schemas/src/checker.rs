@@ -9,7 +9,7 @@ use crate::{
     upcast::Step,
 };
 use futures_util::FutureExt;
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{KeyRange, StoreFault, Watch};
 use std::{
     collections::HashMap,
@@ -62,6 +62,8 @@ pub struct Subject {
     ids: Vec<u32>,
     /// The newest version and those that lead to it, newest first, each with its upcast step.
     steps: Vec<(u32, Option<Step>)>,
+    /// The same versions, each with the time of its registration.
+    registered: Vec<(u32, Wall)>,
 }
 
 impl Subject {
@@ -96,6 +98,18 @@ impl Subject {
             self.validate(payload).map_err(|why| self.mismatch(why))?;
         }
         Ok(Some(version))
+    }
+
+    /// The version of a payload whose author was at work at the time `written`: the newest of that time that it fits, or else the
+    /// first later one.
+    #[must_use]
+    pub fn version_of(&self, payload: &[u8], written: Wall) -> Option<u32> {
+        let earlier = self.registered.iter().filter(|(_, time)| *time <= written);
+        let later = self.registered.iter().rev().filter(|(_, time)| *time > written);
+        earlier
+            .chain(later)
+            .map(|(version, _)| *version)
+            .find(|it| self.check(payload, Some(&it.to_string())).is_ok())
     }
 
     /// Whether `payload` matches the newest version in Avro's JSON encoding, where a union names its branch:
@@ -305,7 +319,9 @@ impl Subjects {
                 steps.push((*number, step));
             }
             let ids = current(&all).map(|(_, version)| version.id).collect();
-            Ok(Subject { name, version: *version, schema, ids, steps })
+            let registered =
+                lineage(&all).map(|(number, it)| (*number, Wall(it.registered_ms))).collect();
+            Ok(Subject { name, version: *version, schema, ids, steps, registered })
         };
         match read.await {
             Ok(subject) => Ok(Some(Arc::new(subject))),

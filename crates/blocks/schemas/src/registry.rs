@@ -117,8 +117,13 @@ impl Registry {
                 tx.put(&DIGESTS, &digest, &Id { id }, None);
             }
             let number = all.last().map_or(1, |(number, _)| number + 1);
-            let version =
-                Version { id, upcast, skipped: number - previous - 1, ..Version::default() };
+            let version = Version {
+                id,
+                upcast,
+                skipped: number - previous - 1,
+                registered_ms: self.space.now().0,
+                ..Version::default()
+            };
             tx.put(&VERSIONS, &(subject.to_owned(), number), &version, None);
             Ok(id)
         };

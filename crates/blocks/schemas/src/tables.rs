@@ -82,6 +82,9 @@ pub(crate) struct Version {
     /// It was deleted, and then deleted permanently. The record stays for its number, and for the upcasts that pass it.
     #[prost(bool, tag = "5")]
     pub(crate) is_erased: bool,
+    /// When it was registered; 0 if an earlier release has done that.
+    #[prost(uint64, tag = "6")]
+    pub(crate) registered_ms: u64,
 }
 
 /// The compatibility level of a subject.

@@ -266,7 +266,7 @@ impl Hub {
         action: Action,
         subject: Subject<'_>,
     ) -> Result<(), WorkflowError> {
-        let (caller, app) = (&self.client, crate::sagas::owner_of(app));
+        let (caller, app) = (&self.client, crate::extension::owner_of(app));
         if caller == app {
             return Ok(());
         }

@@ -6,7 +6,8 @@
 use crate::{
     admission::Ticket,
     hub::{Hub, locked},
-    refusal::is_unregistered,
+    read,
+    refusal::{is_declined, is_unregistered},
     runner::Signal,
     time::micros,
     turn::{failure, from_app, unnumbered_event},
@@ -14,6 +15,7 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_proto::workflows::{self as pb, HistoryEvent, history_event::EventType};
+use outrigger_server::observation::WatchedWork;
 use outrigger_work::planted::Bug;
 use prost_types::Timestamp;
 use std::{
@@ -29,6 +31,12 @@ const LATE_RESULT_WITHIN: Duration = Duration::from_secs(600);
 const SIGNALS_APART: Duration = Duration::from_secs(1);
 /// How long a worker that has closed its stream, but not its connection, takes to finish its activities.
 const WORKER_DRAIN: Duration = Duration::from_secs(30);
+/// An activity fails when it has lost its worker or its process this often, since it probably crashes them.
+const INTERRUPTIONS_MAX: u32 = 10;
+/// From this many interruptions on, an activity starts after a random delay of up to [`STAGGER_MAX`]. So those that have only run
+/// beside the one that crashes do not share its fate each time.
+const STAGGERED_FROM: u32 = 3;
+const STAGGER_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of oversized activities whose refusals are counted.
 const OVERSIZED_MAX: usize = 1_024;
 
@@ -103,9 +111,10 @@ impl Hub {
     pub(crate) fn start_activity(
         self: &Arc<Self>,
         runner: &str,
-        mut ticket: Ticket,
+        ticket: Ticket,
         mut request: pb::ActivityRequest,
         scheduled_at: Option<Timestamp>,
+        interruptions: u32,
     ) {
         if let Some(observer) = self.observer.get() {
             let waited = scheduled_at.map_or(0, |at| self.now_us().saturating_sub(micros(&at)));
@@ -119,16 +128,41 @@ impl Hub {
         let of_runner = in_flight.entry(attempt.runner.clone()).or_default();
         of_runner.insert((attempt.run(), attempt.request.task_id));
         drop(in_flight);
-        match self.workers.send_activity(&mut ticket, whole) {
-            Some(sent) => {
-                drop(self.world().spawn("activity", Box::pin(attempt.wait(ticket, sent))))
-            }
-            None => attempt.give_back(),
+        if interruptions >= INTERRUPTIONS_MAX {
+            let why = format!(
+                "the activity {} has lost its worker {interruptions} times, and may be what crashes it",
+                whole.name
+            );
+            attempt.report(Some(failed("WorkerLost", why)), false);
+        } else if interruptions >= STAGGERED_FROM {
+            drop(self.world().spawn("activity", Box::pin(attempt.send_staggered(ticket, whole))));
+        } else {
+            attempt.send(ticket, whole);
         }
     }
 }
 
 impl Attempt {
+    fn send(self, mut ticket: Ticket, request: pb::ActivityRequest) {
+        let Some(sent) = self.hub.workers.send_activity(&mut ticket, request) else {
+            return self.give_back();
+        };
+        let world = Arc::clone(self.hub.world());
+        drop(world.spawn("activity", Box::pin(self.wait(ticket, sent))));
+    }
+
+    async fn send_staggered(mut self, ticket: Ticket, request: pb::ActivityRequest) {
+        let hub = Arc::clone(&self.hub);
+        let world = hub.world();
+        world.sleep(Duration::from_millis(world.random() % STAGGER_MAX.as_millis() as u64)).await;
+        let instance = read::record(&hub.space, &hub.app, &self.runner).await.ok().flatten();
+        if instance.is_some_and(|it| it.state() == pb::OrchestrationStatus::Terminated) {
+            return self.give_back();
+        }
+        self.sent_at = world.mono();
+        self.send(ticket, request);
+    }
+
     fn run(&self) -> String {
         let instance = self.request.workflow_instance.as_ref();
         instance.and_then(|instance| instance.execution_id.clone()).unwrap_or_default()
@@ -136,6 +170,7 @@ impl Attempt {
 
     async fn wait(self, ticket: Ticket, mut sent: Sent) {
         let (world, name) = (&**self.hub.world(), &self.request.name);
+        let work = self.hub.observer.get().and_then(|it| it.watch_activity());
         let response = match self.hub.limits().activity_timeouts.get(name).copied() {
             None => self.response(&mut sent).await,
             Some(timeout) => {
@@ -158,6 +193,10 @@ impl Attempt {
             return self.give_back();
         }
         let is_lost = response.is_none();
+        WatchedWork::end(
+            work,
+            response.as_ref().is_none_or(|it| it.failure_details.is_some() && !self.is_refusal(it)),
+        );
         self.report(response, false);
         if is_lost && let Some(response) = self.late_response(&mut sent, LATE_RESULT_WITHIN).await {
             self.report(Some(response), true);
@@ -220,6 +259,10 @@ impl Attempt {
             && !Bug::AskOneWorker.is_planted()
     }
 
+    fn is_refusal(&self, response: &pb::ActivityResponse) -> bool {
+        response.failure_details.as_ref().is_some_and(is_declined) && !self.is_unknown(response)
+    }
+
     /// Reports that the activity has not begun, and is for another worker.
     fn give_back(&self) {
         let (run, number) = (self.run(), self.request.task_id);
@@ -232,7 +275,12 @@ impl Attempt {
         if let (Some(observer), Some(response)) = (hub.observer.get(), &response) {
             let took = hub.world().mono().since(self.sent_at);
             let failure = response.failure_details.as_ref().map(|details| &details.error_message);
-            observer.activity_ended(request, failure, took);
+            match failure {
+                Some(reason) if self.is_refusal(response) => {
+                    observer.activity_refused(request, reason, took)
+                }
+                _ => observer.activity_ended(request, failure, took),
+            }
         }
         let is_unknown = response.as_ref().is_some_and(|response| self.is_unknown(response));
         let result = response.map(|response| outcome(hub, request, response));

@@ -2,8 +2,8 @@
 //! publishes them from there.
 
 use crate::{
+    extension::owner_of,
     hub::{Hub, Workflows, locked},
-    sagas::owner_of,
     tables::Instance,
 };
 use bytes::Bytes;
@@ -38,9 +38,9 @@ pub struct Announcement {
 }
 
 impl Workflows {
-    /// Sets where workflows and sagas announce themselves, by name. An instance keeps the destination of its start.
+    /// Sets where workflows of all engines announce themselves, by name. An instance keeps the destination of its start.
     pub fn set_destinations(&self, destinations: &BTreeMap<String, Destination>) {
-        for Self(hub) in [self, self.sagas()] {
+        for Self(hub) in self.engines() {
             locked(&hub.destinations).clone_from(destinations);
         }
     }

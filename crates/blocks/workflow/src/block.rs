@@ -33,17 +33,15 @@ impl Block for WorkflowBlock {
     }
 
     fn open(&self, host: &Host, space: &Space) {
-        let workflows =
-            host.part().get_or_init(|| Workflows::new(space.clone(), &host.storage_name()));
-        for engine in [workflows, workflows.sagas()] {
-            engine.observe(Box::new(api::Telemetry::of(host)));
-            engine.0.ownership.slots.follow_standby(host.standby.subscribe());
-        }
+        host.part().get_or_init(|| Workflows::new(space.clone(), &host.storage_name()));
+        prepare_engines(host);
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let Some(workflows) = Workflows::of(host) else { return };
+            // Other blocks have added their extensions by now.
+            prepare_engines(host);
             use_settings(workflows, host.configuration.load().workflow.clone());
             workflows.set_access_policies(&host.components.load_full().workflow_access).await;
         })
@@ -89,7 +87,7 @@ impl Block for WorkflowBlock {
         Box::pin(async move {
             let Some(workflows) = Workflows::of(host) else { return Ok(vec![("workflows", 0)]) };
             let mut count = 0;
-            for name in crate::sagas::names_of(app) {
+            for name in workflows.stored_names(app) {
                 count += api::problems::backlog(workflows, &name).await?;
             }
             Ok(vec![("workflows", count)])
@@ -121,9 +119,17 @@ impl Workflows {
     }
 }
 
-/// The engines of the app's workflows and of its sagas.
+/// The engines of the app's workflows and of its extensions.
 fn engines(host: &Host) -> impl Iterator<Item = &Workflows> {
-    Workflows::of(host).into_iter().flat_map(|workflows| [workflows, workflows.sagas()])
+    Workflows::of(host).into_iter().flat_map(Workflows::engines)
+}
+
+/// It changes nothing for an engine that has been prepared before.
+fn prepare_engines(host: &Host) {
+    for engine in engines(host) {
+        engine.observe(Box::new(api::Telemetry::of(host)));
+        engine.0.ownership.slots.follow_standby(host.standby.subscribe());
+    }
 }
 
 fn use_settings(workflows: &Workflows, settings: outrigger_resources::Workflow) {
@@ -148,6 +154,5 @@ fn use_settings(workflows: &Workflows, settings: outrigger_resources::Workflow) 
         failed: settings.failed_kept,
         terminated: settings.terminated_kept,
     };
-    workflows.set_retention(retention);
-    workflows.sagas().set_retention(retention);
+    workflows.engines().for_each(|engine| engine.set_retention(retention));
 }

@@ -6,11 +6,11 @@ use crate::{
     admission::{Admission, Budget},
     announcements::Destination,
     error::WorkflowError,
+    extension::Extended,
     limits::{Limits, PermitSession},
     namespace,
     ownership::{self, Ownership},
     runner::{Runner, Signal},
-    sagas::Sagas,
     tables::{Instance, slot_of},
     work_stream::WorkStream,
     workers::{Response, Workers},
@@ -19,6 +19,7 @@ use outrigger_coordination::Locks;
 use outrigger_kernel::{Deadline, Wall, World, within};
 use outrigger_keyspace::Space;
 use outrigger_proto::workflows::{self as pb, OrchestrationStatus};
+use outrigger_server::observation::WatchedWork;
 use outrigger_work::{LEASE, Tracker};
 use std::{
     collections::BTreeMap,
@@ -68,7 +69,7 @@ pub(crate) struct Hub {
     pub(crate) locks: Locks,
     pub(crate) permit_session: tokio::sync::Mutex<Option<PermitSession>>,
     pub(crate) observer: OnceLock<Box<dyn Observer>>,
-    pub(crate) sagas: Sagas,
+    pub(crate) extended: Extended,
     pub(crate) destinations: Mutex<BTreeMap<String, Destination>>,
 }
 
@@ -93,6 +94,16 @@ pub trait Observer: Send + Sync + 'static {
         failure: Option<&String>,
         took: Duration,
     );
+
+    /// The same for one that has failed with an error which is not to be retried, as for a declined card.
+    fn activity_refused(&self, request: &pb::ActivityRequest, reason: &str, took: Duration) {
+        self.activity_ended(request, Some(&reason.to_owned()), took);
+    }
+
+    /// What counts the outcome of an activity that begins now for a rollout.
+    fn watch_activity(&self) -> Option<WatchedWork> {
+        None
+    }
 
     /// The access policy has decided on a call from a workflow of the app `caller`.
     fn access_decided(&self, caller: &str, action: Action, is_allowed: bool);
@@ -148,7 +159,7 @@ impl Workflows {
             locks: Locks::new(space.clone(), ownership::STORE),
             permit_session: tokio::sync::Mutex::default(),
             observer: OnceLock::new(),
-            sagas: Sagas::default(),
+            extended: Extended::default(),
             destinations: Mutex::default(),
             space,
         }))

@@ -23,7 +23,7 @@
 //! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
 //! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
 //! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
-//! | `sagas.rs`, `announcements.rs` | the second engine of an app, for its sagas; events for the start and end of instances |
+//! | `extension/`, `announcements.rs` | kinds of workflows whose worker is another block; events for the start and end of instances |
 //! | `api/`, `command/` | the routes and gRPC services; the command `workflow` |
 //!
 //! **One owner per instance.** The instances of an app are spread over [slots](outrigger_work::Slots), which the
@@ -42,7 +42,9 @@ mod announcements;
 pub mod api;
 mod block;
 mod command;
+mod deprecated;
 mod error;
+mod extension;
 mod failing_runs;
 mod family;
 mod history;
@@ -60,7 +62,6 @@ mod refusal;
 mod rerun;
 pub mod restored;
 mod runner;
-mod sagas;
 mod stuck;
 mod tables;
 #[cfg(test)]
@@ -77,6 +78,7 @@ pub use access::Action;
 pub use announcements::{ANNOUNCEMENTS, Announcement, Destination};
 pub use block::WorkflowBlock;
 pub use error::WorkflowError;
+pub use extension::{COMMAND_PREFIX, Extension, REPEATED};
 pub use hub::{Observer, Retention, Workflows};
 pub use limits::{Limit, Limits};
 pub use listing::Order;
@@ -84,7 +86,6 @@ pub use operations::Start;
 pub use purge::Purge;
 pub use read::{Found, Until};
 pub use rerun::Rerun;
-pub use sagas::{COMMAND_PREFIX, REPEATED};
 pub use stuck::{Obstacle, Stuck};
 pub use tables::{Claim, Instance, Offer, PendingTimer, Replacement};
 pub use time::{micros, timestamp};

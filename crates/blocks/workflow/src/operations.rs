@@ -64,15 +64,16 @@ impl Workflows {
         mut start: Start,
         receipt: Option<Receipt>,
     ) -> Result<String, WorkflowError> {
-        let (mut engine, mut other) = (self, self.used_sagas());
-        if let Some(version) = self.saga_version(&start.name).await? {
-            (start.version, start.is_unique) = (Some(version), true);
-            (engine, other) = (self.sagas(), Some(self));
+        let mut engine = self;
+        if let Some((definer, version)) = self.definer(&start.name).await? {
+            start.version = Some(version);
+            start.is_unique = true;
+            engine = definer;
         }
-        if let Some(other) = other
-            && Box::pin(other.has(&start.id)).await?
-        {
-            return Err(WorkflowError::Exists(start.id));
+        for other in self.engines_in_use() {
+            if other.app() != engine.app() && Box::pin(other.has(&start.id)).await? {
+                return Err(WorkflowError::Exists(start.id));
+            }
         }
         engine.create(start, receipt).await
     }
@@ -139,8 +140,10 @@ impl Workflows {
         name: &str,
         input: Option<String>,
     ) -> Result<(), WorkflowError> {
-        if self.0.has_sagas() && name.starts_with(crate::COMMAND_PREFIX) {
-            return Err(WorkflowError::NotForSagas("sent an event with such a name"));
+        if let Some(extension) = self.0.extension()
+            && name.starts_with(crate::COMMAND_PREFIX)
+        {
+            return Err((extension.refusal)("sent an event with such a name"));
         }
         let raised = pb::EventRaisedEvent { name: name.to_owned(), input };
         let instance = self.existing(id, Action::Raise).await?;

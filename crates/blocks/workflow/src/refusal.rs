@@ -63,6 +63,11 @@ pub(crate) fn is_unregistered(failure: &TaskFailureDetails, name: &str) -> bool 
         || error_message.ends_with(&format!(" named '{name}' is not registered"))
 }
 
+/// Whether the app has decided against the work, as for a declined card. That is no outage. The Python SDK says it by the error's type.
+pub(crate) fn is_declined(failure: &TaskFailureDetails) -> bool {
+    failure.is_non_retriable || failure.error_type == "NonRetryableError"
+}
+
 fn is_divergence(failure: &TaskFailureDetails) -> bool {
     // The Go SDK has no error type for this.
     failure.error_type.contains("NonDeterminis")

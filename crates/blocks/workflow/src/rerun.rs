@@ -44,8 +44,8 @@ impl Workflows {
     /// [`WorkflowError::NoEvent`] if no activity, timer or child workflow has that event number; see [`WorkflowError`].
     pub async fn rerun(&self, rerun: Rerun) -> Result<String, WorkflowError> {
         let hub = &self.0;
-        if hub.has_sagas() {
-            return Err(WorkflowError::NotForSagas("rerun"));
+        if let Some(extension) = hub.extension() {
+            return Err((extension.refusal)("rerun"));
         }
         let id = if rerun.id.is_empty() { hub.new_id() } else { rerun.id.clone() };
         check(&id)?;

@@ -2,9 +2,9 @@
 //! resumed. Otherwise their timeouts would undo what may have succeeded since.
 
 use crate::{
-    WorkflowBlock, WorkflowError, Workflows,
+    Extension, WorkflowBlock, WorkflowError, Workflows,
+    extension::owner_of,
     read::{current_record, record},
-    sagas::owner_of,
     tables::{BY_STATUS, INSTANCES, Instance, Keys, Message, PURGE_TIMER, listed},
     turn::{Turn, unnumbered_event},
     withheld,
@@ -20,6 +20,9 @@ use outrigger_server::{
     recovery::{Recovery, Ruling, RulingError, Unfinished},
 };
 use outrigger_work::{Scan, rewrite};
+
+#[expect(deprecated, reason = "it was released here")]
+pub use crate::deprecated::unfinished;
 
 /// The tag. Its value is the time at which the instance's clock has stopped, in microseconds.
 const STOPPED_AT: &str = "outrigger.restored";
@@ -89,22 +92,22 @@ impl Turn {
     }
 }
 
-/// The stopped sagas, or else the stopped workflows in code; `max` at most for each app.
+/// The stopped instances of `extension`, or else the stopped workflows in code; `max` at most for each app.
 ///
 /// # Errors
 /// When the store cannot be read.
-pub async fn unfinished(
+pub async fn unfinished_of(
     space: &Space,
-    of_sagas: bool,
+    extension: Option<Extension>,
     max: usize,
 ) -> Result<Vec<Unfinished>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    let kind = if of_sagas { "saga" } else { "workflow" };
+    let kind = extension.map_or("workflow", |it| it.noun);
     let suspended = listed(OrchestrationStatus::Suspended).unwrap_or_default();
     let mut found = Vec::new();
     for name in stored_apps(&*snapshot, &BY_STATUS, |key| key.0).await? {
         let app = owner_of(&name);
-        if (app != name) != of_sagas {
+        if name != extension.map_or_else(|| app.to_owned(), |it| it.stored_name(app)) {
             continue;
         }
         let mut rows =
@@ -206,7 +209,7 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
 }
 
 impl Recovery for WorkflowBlock {
-    /// This includes sagas.
+    /// This includes the instances of extensions.
     fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
         let stop = |tx: &Tx, (app, id): &(String, String), mut instance: Instance| {
             // Its last change is later if the store's time has been set back.
@@ -220,7 +223,7 @@ impl Recovery for WorkflowBlock {
     }
 
     fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
-        Box::pin(unfinished(space, false, max))
+        Box::pin(unfinished_of(space, None, max))
     }
 
     fn rule<'a>(

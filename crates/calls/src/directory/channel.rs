@@ -10,7 +10,7 @@ use crate::{
     http_client::{
         Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security, Spare,
     },
-    invoke::{CallWatch, NoRetryTraces, Watched, grpc::GRPC_STATUS},
+    invoke::{CallWatch, NoRetryTraces, Unanswered, UnansweredHook, Watched, grpc::GRPC_STATUS},
     marks,
     opaque::Opaque,
     peers::{
@@ -111,6 +111,7 @@ pub struct AppChannel {
     /// The app's inbound limits.
     inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
     response_hook: OnceLock<ResponseHook>,
+    unanswered_hook: OnceLock<UnansweredHook>,
     is_callback: OnceLock<CallbackTest>,
     watch: ArcSwapOption<Arc<dyn CallWatch>>,
     version: ArcSwap<String>,
@@ -239,6 +240,7 @@ impl AppChannel {
             gate: OnceLock::new(),
             inbound: ArcSwapOption::empty(),
             response_hook: OnceLock::new(),
+            unanswered_hook: OnceLock::new(),
             is_callback: OnceLock::new(),
             watch: ArcSwapOption::empty(),
             version: ArcSwap::default(),
@@ -401,6 +403,14 @@ impl AppChannel {
         drop(self.response_hook.set(hook));
     }
 
+    /// Has `hook` told the trace of each later call that the app receives and does not respond to. Only the first hook counts.
+    pub fn on_no_response(
+        &self,
+        hook: impl Fn(outrigger_kernel::TraceContext) + Send + Sync + 'static,
+    ) {
+        self.unanswered_hook.get_or_init(|| Box::new(hook));
+    }
+
     /// Keeps calls from a gateway away from the paths that pass `test`. Only the first call has an effect.
     pub fn hide_callbacks(&self, test: CallbackTest) {
         drop(self.is_callback.set(test));
@@ -520,7 +530,12 @@ impl AppChannel {
     ) -> Result<Response<Body>, CallError> {
         let trace = request.head.headers.get(header::TRACE).cloned();
         let watched = self.begin_watch(&request.head.headers);
+        let unanswered =
+            Unanswered::begin(self.unanswered_hook.get(), trace.as_ref(), &*self.world);
         let mut result = self.exchange(request, timeouts).await;
+        if let Some(unanswered) = unanswered {
+            unanswered.end(result.as_ref().err());
+        }
         watched.into_iter().for_each(|it| it.end(&mut result));
         let mut response = result?;
         if let Some(hook) = self.response_hook.get()

@@ -1,6 +1,6 @@
 //! Which instances may take a call: by the capabilities that it needs, its session, and the rollout of the app.
 
-use crate::{AppChannel, Instances, marks};
+use crate::{AppChannel, Instances, identity::RequestIdentity, marks};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_resilience::{header, rollout::Split, sticky_key};
 use std::{collections::BTreeSet, sync::Arc};
@@ -49,8 +49,9 @@ impl Requirements {
         if let Some(split) = &instances.split {
             let trace_id = || Some(sticky_key(headers.get(header::TRACE)?.as_bytes().get(3..35)?));
             let hash = required.session.or(key).or_else(trace_id);
-            required.side =
-                Some((Arc::clone(split), !is_retry && split.is_for_new(hash.unwrap_or(0))));
+            let is_for_new =
+                !is_retry && RequestIdentity::of(headers).is_for_new(split, hash.unwrap_or(0));
+            required.side = Some((Arc::clone(split), is_for_new));
             required.version = headers.get(marks::VERSION).cloned();
         }
         required
@@ -83,7 +84,7 @@ impl Requirements {
         move |channel| channel.takes(self) && best.is_none_or(|best| rank(channel) == best)
     }
 
-    /// The version on trial that the call is for: the one that it names, or a new one that does not have all calls yet.
+    /// The version on trial that the call is for: the one that it names, or a new one that has not won yet.
     pub(crate) fn version_on_trial(&self) -> Option<&str> {
         let (split, is_for_new) = self.side.as_ref()?;
         match &self.version {
@@ -91,7 +92,7 @@ impl Requirements {
             Some(named) => {
                 split.new.iter().chain(&split.losers).map(String::as_str).find(|it| named == it)
             }
-            None if *is_for_new && split.share < 1.0 => split.new.as_deref(),
+            None if *is_for_new => split.new.as_deref(),
             None => None,
         }
     }

@@ -31,6 +31,7 @@ use crate::{
     directory::{Requirements, key},
     fault_injection,
     http_client::{NEVER, Outgoing, Upload, is_grpc},
+    identity,
     marks::{SESSION, SessionInstance},
     peers::CallInfo,
 };
@@ -114,6 +115,14 @@ impl Invoker {
             Target::App(instances) => Arc::clone(instances),
             external => self.instances(external),
         };
+        // Each hop counts its own attempts. A call that is sent once is numbered by its sender.
+        if terms.policy.is_some() && !terms.is_sent_once {
+            request.headers_mut().remove(identity::ATTEMPT);
+        }
+        if instances.split.as_ref().is_some_and(|split| split.new.is_some()) {
+            let path = terms.access.operation().as_str();
+            self.recent_keys.recognise(instances.app_id(), path, request.headers_mut());
+        }
         if let Some(policy) = terms.policy {
             // Boxed, to keep the future small for calls without a policy, which are most.
             return Box::pin(self.send_with_policy(policy, request, terms, &instances)).await;
@@ -142,10 +151,10 @@ impl Invoker {
         let replayable = request.upload.replayable() && !terms.is_sent_once;
         let (settings, repeats) = (policy.for_call(replayable), policy.may_repeat(replayable));
         let operation = &*target.operation(terms.access.operation().as_str());
-        let on_trial = policy.operation_on_trial(operation, instances, &request.head.headers);
+        let on_trial = policy.on_trial(operation, instances, request.headers_mut(), world);
         let state = policy.state(on_trial.as_deref().unwrap_or(operation), &request, world.mono());
-        let overall_deadline = policy.overall_deadline(world, terms.timeouts);
-        let deadline = terms.context.deadline.earliest(overall_deadline);
+        let deadline =
+            policy.overall_deadline(world, terms.timeouts).earliest(terms.context.deadline);
         let context = &CallContext { deadline, ..terms.context };
         let timeouts = attempt_timeouts(settings, terms.timeouts);
         let terms =

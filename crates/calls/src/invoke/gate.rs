@@ -47,6 +47,11 @@ impl GatedCall {
         &self.request.head
     }
 
+    /// Its headers, for additions.
+    pub fn headers_mut(&mut self) -> &mut http::HeaderMap {
+        self.request.headers_mut()
+    }
+
     /// Its body.
     #[must_use]
     pub fn content(&self) -> &Bytes {

@@ -22,6 +22,7 @@ mod path;
 mod policy;
 mod response;
 mod target_breaker;
+mod unanswered;
 mod watched;
 
 pub use access::{AccessList, Caller, Over, Refusal};
@@ -40,6 +41,7 @@ pub(crate) use outcome::{Classify, grpc_class};
 pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
 pub use policy::{CallOptions, CallPolicy, RETRY};
 pub(crate) use response::{PolledFrame, observed};
+pub(crate) use unanswered::{Unanswered, UnansweredHook};
 pub(crate) use watched::Watched;
 pub use watched::{ABANDONED_AFTER, CallWatch};
 
@@ -47,6 +49,7 @@ use crate::{
     Alternates, Body, CallError, Instances, OutboundClient, Target, Timeouts,
     directory::OwedFilter,
     http_client::{Outgoing, correct_length, is_grpc},
+    identity::RecentKeys,
     marks,
     peers::CallInfo,
     strip_hop_by_hop,
@@ -116,6 +119,7 @@ pub struct Invoker {
     world: Arc<dyn World>,
     /// The reconnect budget of each app.
     reconnects: PolicyStates,
+    recent_keys: RecentKeys,
     pub(crate) relayed: std::sync::OnceLock<crate::peers::Observer>,
 }
 
@@ -125,7 +129,14 @@ impl Invoker {
     pub fn new(outbound: Arc<OutboundClient>, world: Arc<dyn World>) -> Arc<Self> {
         let reconnects = PolicyStates::new(RECONNECT_BUDGETS_MAX).seeded(world.random());
         let relayed = Default::default();
-        Arc::new_cyclic(|own| Self { own: Weak::clone(own), outbound, world, reconnects, relayed })
+        Arc::new_cyclic(|own| Self {
+            own: Weak::clone(own),
+            outbound,
+            world,
+            reconnects,
+            recent_keys: RecentKeys::default(),
+            relayed,
+        })
     }
 
     /// Makes a call and returns the response, whatever its status. Both bodies stream.

@@ -253,18 +253,25 @@ impl CallPolicy {
     }
 
     /// `OPERATION@VERSION`, if a call is for a version on trial. That has breakers of its own, so that it cannot cut off the others.
-    pub(crate) fn operation_on_trial(
+    pub(crate) fn on_trial(
         &self,
         operation: &str,
         instances: &Instances,
-        headers: &HeaderMap,
+        headers: &mut HeaderMap,
+        world: &dyn World,
     ) -> Option<String> {
-        if self.breakers.is_none() || instances.split.is_none() {
-            return None;
-        }
+        let (Some(breakers), Some(_)) = (&self.breakers, &instances.split) else { return None };
         let key = self.options.sticky.as_ref().and_then(|by| by.key(headers));
         let required = Requirements::of_call(headers, instances, key, false);
-        Some(format!("{operation}@{}", required.version_on_trial()?))
+        let on_trial = format!("{operation}@{}", required.version_on_trial()?);
+        let is_open =
+            breakers.get(&on_trial).status(world.mono()).phase == outrigger_resilience::Phase::Open;
+        // The old version takes what that breaker would reject, unless the call is a preview.
+        if is_open && !headers.contains_key(crate::marks::VERSION) {
+            crate::identity::mark_as_retry(headers);
+            return None;
+        }
+        Some(on_trial)
     }
 
     /// The state for a call: the breaker of `operation`, and the bulkhead of the request's caller.
@@ -349,8 +356,6 @@ pub(crate) fn write_context(
         hedge: attempt.hedge,
     };
     let headers = request.headers_mut();
-    // Each hop counts its own attempts.
-    headers.remove(header::ATTEMPT);
     context_headers.print(|name, value| {
         let timeout = name == header::GRPC_TIMEOUT || name == header::TIMEOUT_MS;
         if timeout && (left.is_none() || has_own_budget) {

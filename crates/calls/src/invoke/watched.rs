@@ -1,10 +1,9 @@
 //! The outcomes of the calls that reach an app, as its own runtime sees them.
 
 use super::{grpc::GRPC_STATUS, observed};
-use crate::{Body, CallError};
+use crate::{Body, CallError, WorkKind, identity::RequestIdentity};
 use http::{HeaderMap, Response};
 use outrigger_kernel::{Mono, World};
-use outrigger_resilience::header;
 use std::{sync::Arc, time::Duration};
 
 /// A call whose caller gives up after this time, without a response or the rest of one, has failed.
@@ -17,6 +16,11 @@ pub trait CallWatch: Send + Sync {
 
     /// A call has ended. Its response `took` so long to begin.
     fn end(&self, took: Duration, has_failed: bool);
+
+    /// The watch for one kind of work, if this one tells kinds apart.
+    fn of_kind(&self, _kind: WorkKind) -> Option<Arc<dyn CallWatch>> {
+        None
+    }
 }
 
 /// One call. It is reported when this is dropped, so also if its caller has given up.
@@ -43,12 +47,14 @@ impl Watched {
         headers: &HeaderMap,
         world: &Arc<dyn World>,
     ) -> Option<Box<Self>> {
-        if headers.contains_key(header::ATTEMPT) || headers.contains_key(crate::marks::VERSION) {
+        let identity = RequestIdentity::of(headers);
+        if identity.is_retry() || headers.contains_key(crate::marks::VERSION) {
             return None;
         }
+        let watch = watch.of_kind(identity.kind()).unwrap_or_else(|| Arc::clone(watch));
         Some(Box::new(Self {
             open: Some(watch.begin()),
-            watch: Some(Arc::clone(watch)),
+            watch: Some(watch),
             world: Arc::clone(world),
             began: world.mono(),
             took: None,

@@ -60,7 +60,7 @@ fn bad_operands_are_errors_and_not_panics() {
     let bad = json!([
         "",
         "-",
-        "é",
+        "\u{e9}",
         "h",
         ".s",
         "1.2.3s",
@@ -87,8 +87,8 @@ fn bad_operands_are_errors_and_not_panics() {
             "timestamp(0) + e",
             "timestamp(0) < e",
             "e % 0.0",
-            "'é'.charAt(e)",
-            "'é'.substring(e)",
+            "'\u{e9}'.charAt(e)",
+            "'\u{e9}'.substring(e)",
             "[1].slice(0, e)",
             "[1, e, 0.0 / 0.0].sort()",
         ] {

@@ -77,7 +77,7 @@ fn nanos(number: &str, unit: &str) -> Option<i128> {
         "m" => SignedDuration::from_mins(1),
         "s" => SignedDuration::from_secs(1),
         "ms" => SignedDuration::from_millis(1),
-        "us" | "µs" => SignedDuration::from_micros(1),
+        "us" | "\u{b5}s" => SignedDuration::from_micros(1),
         "ns" => SignedDuration::from_nanos(1),
         _ => return None,
     };

@@ -215,14 +215,18 @@ impl Step {
 }
 
 impl Definition {
+    /// All its calls and publishes, compensations included.
+    pub fn actions(&self) -> impl Iterator<Item = &Action> {
+        self.steps.iter().flat_map(Step::all).flat_map(|step| {
+            let own = if let StepKind::Act(action) = &step.kind { Some(&**action) } else { None };
+            own.into_iter().chain(&step.compensation)
+        })
+    }
+
     /// The topics on which it expects answers.
     #[must_use]
     pub fn reply_topics(&self) -> Vec<TopicName> {
-        let actions = self.steps.iter().flat_map(Step::all).flat_map(|step| {
-            let own = if let StepKind::Act(action) = &step.kind { Some(&**action) } else { None };
-            own.into_iter().chain(&step.compensation)
-        });
-        let topics = actions.filter_map(|action| match &action.target {
+        let topics = self.actions().filter_map(|action| match &action.target {
             Target::Publish { topic, reply_topic: Some(reply), .. } => {
                 Some(TopicName { pubsub: topic.pubsub.clone(), topic: reply.clone() })
             }

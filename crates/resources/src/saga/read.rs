@@ -35,7 +35,18 @@ fn history_note(index: usize) -> String {
     format!("outrigger.dev/history-of-trigger-{index}")
 }
 
+/// The same for an entry of `renamed`.
+fn renamed_note(former: &str) -> String {
+    format!("outrigger.dev/renamed-{former}")
+}
+
 impl WorkflowResource {
+    /// What `renamed` says that the app or the component `former` is called now.
+    #[must_use]
+    pub fn new_name(&self, former: &str) -> Option<&str> {
+        self.head.annotations.get(&renamed_note(former)).map(String::as_str)
+    }
+
     /// Whether the trigger with this index, when it is new, also gets the events that its topic has kept.
     #[must_use]
     pub fn reads_history(&self, index: usize) -> bool {
@@ -78,6 +89,9 @@ impl WorkflowResource {
             fields.finish(report);
             topic
         });
+        let renamed = spec.text_map(report, "renamed").unwrap_or_default();
+        head.annotations
+            .extend(renamed.into_iter().map(|(former, new)| (renamed_note(&former), new)));
         spec.finish(report);
         Some(Self { head, triggers, announce, saga })
     }

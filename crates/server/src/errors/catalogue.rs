@@ -52,7 +52,7 @@ catalogue! {
     IDEMPOTENCY_IN_PROGRESS = "ERR_IDEMPOTENCY_IN_PROGRESS", "", 409, Aborted,
         "Send it again in a moment to get the response.";
     IDEMPOTENCY_MISMATCH = "ERR_IDEMPOTENCY_MISMATCH", "", 422, InvalidArgument,
-        "Repeat a request byte for byte and with the same credentials, and give each new request a new key.";
+        "Retry a request with the same content and credentials, and give each new request a new key.";
     IDEMPOTENCY_UNDONE = "ERR_IDEMPOTENCY_UNDONE", "", 410, FailedPrecondition,
         "Do not send it again.";
     IDEMPOTENCY_INTERRUPTED = "ERR_IDEMPOTENCY_INTERRUPTED", "", 500, DataLoss,

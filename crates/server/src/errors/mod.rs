@@ -171,6 +171,11 @@ impl Fault {
         self
     }
 
+    /// What [`Fault::retry_after`] has set.
+    pub(crate) fn pause(&self) -> Option<Duration> {
+        self.0.retry_after
+    }
+
     /// Adds response headers, for both transports.
     #[must_use]
     pub fn headers(mut self, headers: Vec<(HeaderName, HeaderValue)>) -> Self {

@@ -1,12 +1,6 @@
 //! Idempotency keys of calls of the app. They are checked where the app runs, after its access list and middleware.
 
-use super::{
-    KEY, Tasks, digest, in_task, keys,
-    owner::Owner,
-    refusal, request,
-    response::{self, Withheld},
-    store_fault, stored, with_settings,
-};
+use super::{KeyedCall, Tasks, in_task, with_settings};
 use crate::{
     Host,
     errors::{Fault, catalogue},
@@ -16,11 +10,10 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{Method, header, request::Parts};
-use outrigger_calls::{Body, CallError, Gate, GatedCall, body};
+use outrigger_calls::{Body, CallError, Gate, GatedCall, body, identity::RequestIdentity};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::common::v1::{InvokeRequest, http_extension::Verb};
 use outrigger_resources::Idempotency;
-use outrigger_work::idempotency::Ending;
 use prost::Message;
 use std::sync::{Arc, Weak};
 
@@ -38,9 +31,16 @@ struct KeyGate(Weak<Host>);
 
 impl Gate for KeyGate {
     fn applies(&self, head: &Parts, content: Option<&Bytes>) -> bool {
-        let check = |host: Arc<Host>| with_settings(&host, |it| is_checked(it, head, content));
-        let may_apply = !head.method.is_safe() || head.headers.contains_key(names::COMPENSATES);
-        may_apply && self.0.upgrade().and_then(check).unwrap_or_default()
+        let identity = RequestIdentity::of(&head.headers);
+        if head.method.is_safe() && !identity.has_key() {
+            return false;
+        }
+        let by_settings = self
+            .0
+            .upgrade()
+            .and_then(|host| with_settings(&host, |it| is_checked(it, head, content)));
+        // A question about an interrupted request must not run it again at an instance that has keys switched off.
+        by_settings.unwrap_or_else(|| identity.has_key() && identity.first_sent().is_some())
     }
 
     fn read<'a>(&'a self, head: &'a Parts, body: Body) -> BoxFuture<'a, Result<Bytes, Reply>> {
@@ -69,14 +69,15 @@ impl Gate for KeyGate {
 }
 
 /// Whether a call has a key that counts, or lacks one that is required. Without `content`, whether it may.
-fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> bool {
-    let has_key = head.headers.get(&KEY).is_some_and(|key| !key.is_empty());
+pub(super) fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> bool {
+    let identity = RequestIdentity::of(&head.headers);
+    let has_key = identity.has_key();
     // A prepare that has timed out must be cancelled: it may hold the app's last place while it waits for a commit.
     if !has_key && !settings.is_required || head.headers.contains_key(names::PHASE) {
         return false;
     }
-    // A compensation has to wait for its step, whatever its own method and path.
-    if has_key && head.headers.contains_key(names::COMPENSATES) {
+    // A compensation has to wait for its step, whatever the methods and paths of the two.
+    if has_key && (identity.is_compensation() || is_from_saga(head)) {
         return true;
     }
     let (mut method, mut path) = (head.method.clone(), head.uri.path().to_owned());
@@ -98,6 +99,14 @@ fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> 
     is_listed && if has_key { !method.is_safe() } else { !method.is_idempotent() }
 }
 
+/// Whether a saga has made the call itself. A handler may pass the headers of its step on to its own calls.
+pub(super) fn is_from_saga(head: &Parts) -> bool {
+    let owner = RequestIdentity::of(&head.headers)
+        .saga()
+        .and_then(|id| id.split(|byte| *byte == b'/').next());
+    owner.is_some() && owner == head.headers.get(names::CALLER_APP_ID).map(|it| it.as_bytes())
+}
+
 /// `path` as lenient routers read it: decoded, in lower case, and without parameters, dot segments and empty segments.
 fn as_routed(path: &str) -> String {
     let decoded = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
@@ -112,80 +121,16 @@ fn as_routed(path: &str) -> String {
     format!("/{}", kept.join("/")).to_ascii_lowercase()
 }
 
-async fn handle(host: Arc<Host>, call: GatedCall) -> Result<Result<Reply, CallError>, Fault> {
-    let (head, app) = (call.head(), host.app.as_ref().ok_or_else(stopping)?);
-    let settings = with_settings(&host, Idempotency::clone).unwrap_or(Idempotency::DEFAULT);
-    let scope = [names::CALLER_NAMESPACE, names::CALLER_APP_ID].into_iter();
-    // Clients of a gateway choose their keys independently.
-    let scope = scope.chain(
-        Some(outrigger_resilience::header::SUBJECT).filter(|it| head.headers.contains_key(*it)),
-    );
-    let scope = scope.chain(settings.scope_headers.iter().map(String::as_str));
-    let scope: Vec<_> =
-        scope.map(|name| head.headers.get(name).map_or(&[][..], |it| it.as_bytes())).collect();
-    let target = head.uri.path_and_query().map_or("", |it| it.as_str());
-    let fingerprint = digest([head.method.as_str().as_bytes(), target.as_bytes(), call.content()]);
-    let request =
-        request(&host, &settings, (&head.headers, &scope), fingerprint)?.ok_or_else(|| {
-            refusal(
-                &host,
-                &catalogue::IDEMPOTENCY_KEY,
-                "the app requires an idempotency key".to_owned(),
-            )
-        })?;
-    let owner = Owner::of(head, &settings);
+async fn handle(host: Arc<Host>, mut call: GatedCall) -> Result<Result<Reply, CallError>, Fault> {
+    let app = host.app.as_ref().ok_or_else(stopping)?;
+    let keyed = KeyedCall::of_app(&host, call.head(), call.content())?;
+    call.headers_mut().insert(names::INBOX_ID_HEADER, keyed.inbox_id());
     // A call that has not reached the app when the runtime stops leaves its key free for another instance.
     let withdrawn = async {
         host.part().get_or_init(Tasks::default).1.cancelled().await;
         CallError::Away { app: host.app_id.to_string() }
     };
-    let sending = async {
-        match call.send(app, withdrawn).await {
-            Ok(reply) => {
-                let (ending, reply) =
-                    response::keep(reply, &owner, settings.stores_server_errors).await;
-                (ending, Ok(reply))
-            }
-            Err(error) if error.nothing_sent() => (Ending::NotDone, Err(error)),
-            Err(error) => (Ending::Interrupted, Err(error)),
-        }
-    };
-    let result = keys(&host)?.run(&request, Box::pin(sending)).await;
-    let known = match result.map_err(|fault| store_fault(&host, &fault))? {
-        Ok(answer) => {
-            host.metrics.keyed("handled");
-            return Ok(answer);
-        }
-        Err(known) => known,
-    };
-    let mut reply =
-        response::replay(stored(&host, known)?, &owner).map_err(|why| withheld(&host, &why))?;
-    if let Some(whole) = reply.extensions_mut().remove::<Whole>() {
-        *reply.body_mut() = body::full(held(&host.settings.body_memory, whole)?);
-    }
-    host.metrics.keyed("replayed");
-    Ok(Ok(reply))
-}
-
-fn withheld(host: &Host, why: &Withheld) -> Fault {
-    match why {
-        Withheld::OtherOwner => {
-            let message = "the request with this idempotency key was done, and its response goes only to the credentials that it had";
-            refusal(host, &catalogue::IDEMPOTENCY_MISMATCH, message.to_owned())
-        }
-        Withheld::UnknownOwner { status } => {
-            let message = format!(
-                "the request with this idempotency key was done and answered with {status}, but its credentials were not stored"
-            );
-            refusal(host, &catalogue::IDEMPOTENCY_NOT_STORED, message)
-        }
-        Withheld::NoBody { status } => {
-            let message = format!(
-                "the request with this idempotency key was done and answered with {status}, but the response was too large to store, or cut off"
-            );
-            refusal(host, &catalogue::IDEMPOTENCY_NOT_STORED, message)
-        }
-    }
+    keyed.once(Box::pin(call.send(app, withdrawn)), CallError::nothing_sent).await
 }
 
 fn is_grpc(head: &Parts) -> bool {
@@ -196,7 +141,11 @@ fn is_grpc(head: &Parts) -> bool {
 
 fn reply(is_grpc: bool, fault: Fault) -> Reply {
     if is_grpc {
-        fault.into_status().into_http::<()>().map(|()| body::empty())
+        // The caller's runtime reads headers, and not the details of a status.
+        let pause = fault.pause().map(|it| (header::RETRY_AFTER, it.as_secs().into()));
+        let mut reply = fault.into_status().into_http::<()>().map(|()| body::empty());
+        reply.headers_mut().extend(pause);
+        reply
     } else {
         fault.into_reply()
     }

@@ -2,7 +2,11 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `calls.rs` | keys of calls of the app |
+//! | `calls.rs` | which calls of the app are checked |
+//! | `keyed.rs` | the check of one call, also of an actor |
+//! | `meaning.rs` | whether two requests are the same |
+//! | `inbox.rs` | a key in the commit of its handler |
+//! | `steps.rs` | what a saga asks about the keys of its steps |
 //! | `response.rs` | the stored form of the app's response |
 //! | `owner.rs` | who may have that response |
 //! | `own.rs` | keys of the app's own requests, such as a publish |
@@ -11,13 +15,19 @@
 //! the caller and the key. A request with a key is handled in a task of its own, so that it ends even if its client leaves.
 
 mod calls;
+pub mod inbox;
+mod keyed;
+mod meaning;
 mod own;
 mod owner;
 mod response;
+mod steps;
 
 pub(crate) use calls::guard_app;
+pub use keyed::KeyedCall;
 pub use own::{RequestKey, once};
 pub(crate) use own::{detached, handle_from, has_key};
+pub use steps::SagaStep;
 
 use crate::{
     Host,
@@ -38,6 +48,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 const ENTRIES: Table<(String,), ()> = Table::new(0x0b00);
+const DIGEST_BYTES: usize = 16;
 /// The longest key, in bytes.
 const KEY_BYTES_MAX: usize = 255;
 /// How long a runtime that stops waits for responses to be stored.
@@ -115,7 +126,12 @@ pub fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Bytes {
         context.update(&(part.len() as u64).to_be_bytes());
         context.update(part);
     }
-    Bytes::copy_from_slice(&context.finish().as_ref()[..16])
+    Bytes::copy_from_slice(&context.finish().as_ref()[..DIGEST_BYTES])
+}
+
+/// Where `app` has the entry with this hash.
+fn entry_key(app: &str, hash: &[u8]) -> Bytes {
+    [&ENTRIES.key(&(app.to_owned(),)), hash].concat().into()
 }
 
 /// The request with the key in `headers`, from the caller that `scope` names; `None` if it has no key.
@@ -128,10 +144,9 @@ fn request(
     let entry = |name| {
         let key =
             key_in(headers, name).map_err(|why| refusal(host, &catalogue::IDEMPOTENCY_KEY, why))?;
-        let hash = key.map(|key| digest(scope.iter().copied().chain([key])));
-        Ok::<_, Fault>(
-            hash.map(|hash| [ENTRIES.key(&(host.storage_name(),)), hash].concat().into()),
-        )
+        Ok::<_, Fault>(key.map(|key| {
+            entry_key(&host.storage_name(), &digest(scope.iter().copied().chain([key])))
+        }))
     };
     let Some(key) = entry(names::IDEMPOTENCY_KEY)? else { return Ok(None) };
     let undoes = entry(names::COMPENSATES)?.filter(|undone| *undone != key);
@@ -151,7 +166,7 @@ fn stored(host: &Host, known: Known) -> Result<Bytes, Fault> {
         Known::Answered(response) => return Ok(response),
         Known::UnderWay => (
             &catalogue::IDEMPOTENCY_IN_PROGRESS,
-            "the first request with this idempotency key, or the one that it undoes, is under way",
+            "the first request with this idempotency key, or the one that it undoes, is in progress",
         ),
         Known::Different => (
             &catalogue::IDEMPOTENCY_MISMATCH,
@@ -194,6 +209,22 @@ fn named(name: &'static str, entry: &'static Entry, message: String) -> Fault {
 pub(crate) fn relayed(headers: &HeaderMap, message: &str) -> Option<Fault> {
     let given = headers.get(&REFUSAL)?;
     let (name, entry) = REFUSALS.iter().find(|(name, _)| given == name)?;
+    let refusal = named(name, entry, String::new()).worded(message);
+    let asks_again = headers.contains_key(http::header::RETRY_AFTER);
+    Some(if asks_again { refusal.retry_after(Duration::from_secs(1)) } else { refusal })
+}
+
+/// A refusal as text, for a protocol between runtimes whose errors have no codes.
+#[must_use]
+pub fn refusal_text(refusal: &Fault) -> String {
+    format!("{}: {}", refusal.code(), refusal.message())
+}
+
+/// The refusal that [`refusal_text`] has written; `None` for any other text.
+#[must_use]
+pub fn refusal_in(text: &str) -> Option<Fault> {
+    let (code, message) = text.split_once(": ")?;
+    let (name, entry) = REFUSALS.iter().find(|(_, entry)| entry.code == code)?;
     Some(named(name, entry, String::new()).worded(message))
 }
 

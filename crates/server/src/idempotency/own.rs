@@ -2,7 +2,9 @@
 //!
 //! The key is stored by the request's own commit. Only a request to another system claims its key first, as a call does.
 
-use super::{KEY, REPLAYED, digest, in_task, keys, request, store_fault, stored, with_settings};
+use super::{
+    KEY, REPLAYED, digest, in_task, keys, meaning, request, store_fault, stored, with_settings,
+};
 use crate::{
     Host, Surface,
     errors::{Effect, Fault, catalogue},
@@ -15,7 +17,7 @@ use http::{Extensions, HeaderMap, HeaderValue, Response};
 use outrigger_calls::Body;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Space;
-use outrigger_work::idempotency::{Ending, Known, Receipt, Request};
+use outrigger_work::idempotency::{Details, Ending, Known, Receipt, Request};
 use std::{
     net::IpAddr,
     sync::{
@@ -94,6 +96,7 @@ pub async fn once<'a, F: Future<Output = Result<(), Fault>> + Send + 'a>(
 pub struct RequestKey {
     host: Arc<Host>,
     request: Request,
+    details: Details,
     replayed: Replayed,
 }
 
@@ -102,7 +105,9 @@ impl RequestKey {
     pub fn of_http(x: &Exchange<'_>) -> Result<Option<Box<Self>>, Fault> {
         let texts = [x.parts.method.as_str(), x.path, x.query.0].map(str::as_bytes);
         let fingerprint = || digest(texts.into_iter().chain([&x.content()[..]]));
-        Self::new(x.host, (&x.parts.headers, &x.parts.extensions), &fingerprint)
+        Self::new(x.host, (&x.parts.headers, &x.parts.extensions), &fingerprint, &|| {
+            meaning::of_request(x.parts, &x.content()[..])
+        })
     }
 
     /// The same for a gRPC call.
@@ -111,17 +116,28 @@ impl RequestKey {
         request: &tonic::Request<impl prost::Message>,
     ) -> Result<Option<Box<Self>>, Fault> {
         let fingerprint = || digest([x.name().as_bytes(), &request.get_ref().encode_to_vec()]);
-        Self::new(&x.host, (request.metadata().as_ref(), request.extensions()), &fingerprint)
+        let meaning = || {
+            digest([x.name().as_bytes(), &meaning::of_message(&request.get_ref().encode_to_vec())])
+        };
+        Self::new(
+            &x.host,
+            (request.metadata().as_ref(), request.extensions()),
+            &fingerprint,
+            &meaning,
+        )
     }
 
     fn new(
         host: &Arc<Host>,
         (headers, extensions): (&HeaderMap, &Extensions),
         fingerprint: &dyn Fn() -> Bytes,
+        meaning: &dyn Fn() -> Bytes,
     ) -> Result<Option<Box<Self>>, Fault> {
         let Some(replayed) = extensions.get::<Replayed>().cloned() else { return Ok(None) };
         let found = with_settings(host, |it| request(host, it, (headers, &[]), fingerprint()));
-        let keyed = |request| Box::new(Self { host: Arc::clone(host), request, replayed });
+        let mut details = Details::default();
+        details.meaning = Some(meaning());
+        let keyed = |request| Box::new(Self { host: Arc::clone(host), request, details, replayed });
         Ok(found.transpose()?.flatten().map(keyed))
     }
 
@@ -136,7 +152,8 @@ impl RequestKey {
         change: Change<'_>,
     ) -> Result<String, Fault> {
         let Self { host, request, .. } = self;
-        let (keys, response) = (keys(host)?, Bytes::from(result.clone()));
+        let keys = keys(host)?.with_details(self.details.clone());
+        let response = Bytes::from(result.clone());
         let failed = |fault| store_fault(host, &fault);
         let done = if let Some(receipt) =
             space.and_then(|it| keys.receipt(it, request, response.clone()))

@@ -1,6 +1,6 @@
 //! The stored form of an app's response, and which responses are stored.
 
-use super::{REFUSAL, REPLAYED, owner::Owner};
+use super::{REFUSAL, REPLAYED, meaning::decompressed, owner::Owner};
 use crate::{errors::http_of, http::Reply, listener::body_memory::Whole};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
@@ -13,6 +13,7 @@ use outrigger_work::idempotency::Ending;
 
 /// The largest body that is stored, in bytes.
 const BODY_BYTES_MAX: usize = 1 << 20;
+const UNPACKED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 struct Stored {
@@ -110,7 +111,11 @@ pub(super) async fn keep(
 }
 
 /// The response that was stored, if it is for `owner`.
-pub(super) fn replay(stored: Bytes, owner: &Owner) -> Result<Reply, Withheld> {
+pub(super) fn replay(
+    stored: Bytes,
+    owner: &Owner,
+    accepted_encodings: Option<&HeaderValue>,
+) -> Result<Reply, Withheld> {
     let stored = Stored::decode_record(stored).unwrap_or_default();
     if !owner.owns(stored.owner.as_ref()) {
         // If the owner is not known, this may be its own retry. It must not be told that its key is another request's.
@@ -121,12 +126,33 @@ pub(super) fn replay(stored: Bytes, owner: &Owner) -> Result<Reply, Withheld> {
     let status = u16::try_from(stored.status).ok().and_then(|it| StatusCode::from_u16(it).ok());
     let (status, content) =
         status.zip(stored.body).ok_or(Withheld::NoBody { status: stored.status })?;
+    let mut headers = mapped(&stored.headers);
+    let content = unpacked(&mut headers, &content, accepted_encodings).unwrap_or(content);
     let counted = Whole::of(&content).filter(|_| stored.trailers.is_empty());
     let mut reply = Reply::new(whole(content, mapped(&stored.trailers)));
-    (*reply.status_mut(), *reply.headers_mut()) = (status, mapped(&stored.headers));
+    *reply.status_mut() = status;
+    *reply.headers_mut() = headers;
     reply.headers_mut().insert(&REPLAYED, HeaderValue::from_static("true"));
     counted.map(|whole| reply.extensions_mut().insert(whole));
     Ok(reply)
+}
+
+/// `content` without a compression that the first attempt has accepted, and the retry does not.
+fn unpacked(
+    headers: &mut HeaderMap,
+    content: &[u8],
+    accepted: Option<&HeaderValue>,
+) -> Option<Bytes> {
+    let encoding = headers.get(header::CONTENT_ENCODING)?.as_bytes();
+    let mut accepted =
+        accepted.into_iter().flat_map(|it| it.as_bytes().split(|byte| *byte == b','));
+    if accepted.any(|it| it.trim_ascii().eq_ignore_ascii_case(encoding)) {
+        return None;
+    }
+    let plain = decompressed(encoding, content, UNPACKED_BYTES_MAX)?;
+    headers.remove(header::CONTENT_ENCODING);
+    headers.insert(header::CONTENT_LENGTH, plain.len().into());
+    Some(plain.into())
 }
 
 fn whole(content: Bytes, trailers: HeaderMap) -> outrigger_calls::Body {

@@ -2,6 +2,7 @@
 //!
 //! Unlike spans, observations are not sampled. They borrow all their text, so one that is only counted allocates nothing.
 
+pub use outrigger_calls::{WatchedWork, WorkKind};
 use outrigger_kernel::TraceContext;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! The states of an idempotency key, on the memory engine.
 
-use super::{Ending, Keys, Known, Request};
+use super::{Details, Ending, Keys, Known, Request};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, World, within};
@@ -82,8 +82,48 @@ async fn a_claim_from_before_the_time_was_set_back_ends() {
     let first = request("a");
     let mut entry = keys.held(&first, 7);
     entry.held_until_ms += 86_400_000;
-    keys.space.write(vec![keys.put(&first, &first.key, &entry)]).await.unwrap();
+    keys.space.write(vec![keys.put(first.lifetime, &first.key, &entry)]).await.unwrap();
     assert!(run(&keys, &first, 0, answered()).await.is_err());
     world.sleep(30 * SECOND).await;
     assert_eq!(run(&keys, &first, 0, answered()).await, Err(Known::Interrupted));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_without_a_meaning_matches_by_its_fingerprint() {
+    let (keys, _) = keys();
+    run(&keys, &request("a"), 0, answered()).await.unwrap();
+    let keys = keys.with_details(Details { meaning: Some("meant".into()), ..Details::default() });
+    assert_eq!(run(&keys, &request("a"), 0, answered()).await, Err(Known::Answered("done".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_question_about_an_expired_key_runs_nothing() {
+    let (keys, world) = keys();
+    let keys =
+        keys.with_details(Details { first_sent: Some(keys.space.now()), ..Details::default() });
+    assert_eq!(run(&keys, &request("a"), 0, Ending::Interrupted).await, Ok(()));
+    world.sleep(200 * SECOND).await;
+    assert_eq!(run(&keys, &request("a"), 0, answered()).await, Err(Known::Interrupted));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_is_closed_only_after_its_handler_and_is_not_handled_later() {
+    let (keys, world) = keys();
+    let step = Bytes::from("step");
+    let of_step = keys.with_details(Details { step: Some(step.clone()), ..Details::default() });
+    let close_after = async |seconds| {
+        world.sleep(SECOND * seconds).await;
+        keys.close_step(&step, 100 * SECOND).await.unwrap()
+    };
+    let slow = request("a");
+    let ends = tokio::join!(
+        run(&of_step, &slow, 300, Ending::NotDone),
+        close_after(250),
+        close_after(301)
+    );
+    assert_eq!(ends, (Ok(()), false, true));
+    assert_eq!(
+        run(&of_step, &request("in another scope"), 0, answered()).await,
+        Err(Known::Undone)
+    );
 }

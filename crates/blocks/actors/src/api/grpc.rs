@@ -54,8 +54,10 @@ async fn invoke(
         .collect();
     let mut headers = to_headers(&headers);
     headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static(names::JSON));
-    if let Some(chain) = of_call.as_ref().get(super::CHAIN_HEADER) {
-        headers.entry(super::CHAIN_HEADER).or_insert(chain.clone());
+    for name in [super::CHAIN_HEADER, names::IDEMPOTENCY_KEY] {
+        if let Some(value) = of_call.as_ref().get(name) {
+            headers.entry(name).or_insert(value.clone());
+        }
     }
     let call = Invocation {
         method: &sent.method,
@@ -67,7 +69,14 @@ async fn invoke(
     };
     let reply =
         operation::call(&x.host, &x.trace, (&sent.actor_type, &sent.actor_id), call).await?;
-    Ok(Response::new(pb::InvokeActorResponse { data: reply.body }))
+    let mut response = Response::new(pb::InvokeActorResponse { data: reply.body });
+    if reply.headers.iter().any(|it| it.name == names::IDEMPOTENT_REPLAYED) {
+        response
+            .metadata_mut()
+            .as_mut()
+            .insert(names::IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));
+    }
+    Ok(response)
 }
 
 async fn get(

@@ -7,12 +7,12 @@
 //! | `DELETE /actors/TYPE/ID` | a deactivation |
 
 use super::{
-    CHAIN_HEADER,
+    CHAIN_HEADER, guarded,
     operation::{from_headers, result_too_large, to_headers},
     service::Types,
     times,
 };
-use crate::{ActorError, App, Cause, Reply, Request, TypeSettings, metrics, turn::NO_METHOD};
+use crate::{ActorError, App, Cause, Reply, Request, TypeSettings, metrics};
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderValue, Method, StatusCode,
@@ -267,14 +267,11 @@ impl HttpApp {
     async fn send(
         &self,
         host: &Host,
-        (actor_type, id): (&str, &str),
+        actor: (&str, &str),
         request: Request<'_>,
         chain: &str,
     ) -> Result<Reply, ActorError> {
-        let mut sent = http_request(
-            format!("/actors/{}/{}", url::segment(actor_type), url::segment(id)),
-            request,
-        )?;
+        let mut sent = http_request(guarded::path_of(actor), request)?;
         if !matches!(request, Request::Method(_)) {
             Trace::root(&*host.world, host.settings.sampling_rate.get())
                 .write(sent.headers_mut(), host.telemetry.exports());
@@ -287,12 +284,7 @@ impl HttpApp {
             sent.extensions_mut().insert(outrigger_calls::marks::Nested);
         }
         let timeouts = Timeouts::stream(Duration::MAX);
-        let response = match request {
-            Request::Method(call) if call.method == NO_METHOD => {
-                self.channel.send_with(sent, timeouts).await
-            }
-            _ => self.channel.send_watched(sent, timeouts).await,
-        };
+        let response = self.channel.send_with(sent, timeouts).await;
         let response = response.map_err(|error| {
             let cause = match error.kind() {
                 _ if !error.nothing_sent() => Cause::Unanswered,
@@ -350,11 +342,7 @@ fn http_request(path: String, request: Request<'_>) -> Result<http::Request<Body
         )
     };
     let (uri, content) = match request {
-        Request::Method(call) => {
-            let method: Vec<_> = call.method.split('/').map(url::segment).collect();
-            let mark = if call.query.is_empty() { "" } else { "?" };
-            (format!("{path}/method/{}{mark}{}", method.join("/"), call.query), call.body.clone())
-        }
+        Request::Method(call) => (guarded::address_of(&path, call), call.body.clone()),
         Request::Reminder(name, job) => firing(
             "remind",
             name,
@@ -403,7 +391,8 @@ impl App for HttpApp {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
             super::store::admit(&host, actor, request).await?;
-            let result = self.send(&host, actor, request, chain).await;
+            let result =
+                guarded::send(&host, actor, request, self.send(&host, actor, request, chain)).await;
             if result.is_err() && matches!(request, Request::Reminder(..)) {
                 self.has_failed.store(true, Relaxed);
             }

@@ -12,6 +12,7 @@
 pub(crate) mod codes;
 mod fence;
 mod grpc;
+mod guarded;
 pub mod http;
 mod http_app;
 pub mod messages;

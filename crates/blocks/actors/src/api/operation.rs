@@ -15,6 +15,7 @@ use outrigger_resilience::{Class, Policy, PolicyStates};
 use outrigger_server::{
     Component, Host,
     errors::{Effect, Entry, Fault, catalogue, malformed},
+    idempotency::refusal_in,
     names,
     trace::Trace,
 };
@@ -227,6 +228,7 @@ fn of_call(error: ActorError, is_http: bool) -> Fault {
             .status(StatusCode::SERVICE_UNAVAILABLE, Code::ResourceExhausted)
             .retry_after(Duration::from_secs(1)),
         Cause::Unanswered => failed(&format!("{error}; the method may have run")),
+        Cause::Failed if let Some(refusal) = refusal_in(&error.text) => refusal,
         // Dapr's text, which shows the gRPC call between its runtimes.
         _ if error.is_remote && is_http => {
             failed(&format!("rpc error: code = Internal desc = {}", failed(&error).message()))

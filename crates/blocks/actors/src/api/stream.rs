@@ -1,7 +1,7 @@
 //! The callbacks of an app that hosts its actors over a gRPC stream, which it opens.
 
 use super::{
-    ERROR_HEADER,
+    ERROR_HEADER, guarded,
     http_app::{DEPTH, machine},
     operation::{find, result_too_large},
     service::{Service, Types},
@@ -277,7 +277,8 @@ impl App for StreamApp {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
             super::store::admit(&host, actor, request).await?;
-            let result = self.send(&host, actor, request, chain).await;
+            let result =
+                guarded::send(&host, actor, request, self.send(&host, actor, request, chain)).await;
             if result.as_ref().is_err_and(|error| error.cause() == Cause::Unanswered) {
                 host.world.sleep(HANDLERS_GRACE).await;
             }

@@ -35,7 +35,7 @@ use outrigger_server::{
     http::json::any_case,
     metrics::{Served, policies::Direction},
     names,
-    observation::{EdgeKind, Observation, Outcome},
+    observation::{EdgeKind, Observation, Outcome, WatchedWork, WorkKind},
     trace::{FinishedSpan, SpanKind, SpanStatus, Started, Trace, add_binary},
 };
 use outrigger_state::api::{save_items, save_json};
@@ -116,6 +116,7 @@ pub(super) async fn deliver(
     let caller = Caller { world, policy, state: &state, leaving: &presence.leaving };
     let (waits, is_wanted) = (is_wanted.is_none(), is_wanted.unwrap_or(&|| true));
     let attempt = |due| requests.track_future(call.attempt(due, is_wanted, &trace));
+    let work = host.metrics.begin_work(WorkKind::Bindings, &host.world);
     let response = caller.call_waiting(waits, deadline, class, attempt).await;
     let response = match response {
         Err(NoAnswer::Away(reason)) if !waits => return Err(Unhandled::Away(reason)),
@@ -125,6 +126,7 @@ pub(super) async fn deliver(
         response => response.map_err(|missing| missing.to_string()),
     };
     let response = response.and_then(|response| response.map_err(|failure| failure.1));
+    WatchedWork::end(work, response.is_err());
     let (took, outcome) = (started.elapsed(world), Outcome::of(response.as_ref().err()));
     metrics::input_binding_called(&host.metrics, name, response.is_ok(), took);
     super::problems::note(host, name, response.as_ref().err());

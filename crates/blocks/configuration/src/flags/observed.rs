@@ -10,7 +10,7 @@
 use super::{Flags, rollout::Tally};
 use outrigger_kernel::Deadline;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -19,6 +19,8 @@ use std::{
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one report may take.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many evaluations are remembered for calls that may end without a response.
+const SERVED_MAX: usize = 16_384;
 
 /// Outcomes that were observed and not yet reported.
 #[derive(Debug, Default)]
@@ -27,6 +29,8 @@ pub(super) struct Observed {
     pub(super) tallies: BTreeMap<String, BTreeMap<String, Tally>>,
     /// Whether the reporting task is running.
     pub(super) reporting: bool,
+    /// The latest evaluations of such flags, oldest first: the id of their trace, and `flag=variant`.
+    served: VecDeque<(u128, String)>,
 }
 
 impl Flags {
@@ -50,6 +54,32 @@ impl Flags {
             let reporting = report_observed(Arc::downgrade(self));
             drop(self.store.space().world().spawn("outcomes of flags", Box::pin(reporting)));
         }
+    }
+
+    /// Remembers that the handler of a call in this trace has been served a variant. Returns whether the flag's variants are compared.
+    pub(crate) fn note_served(&self, trace_id: u128, name: &str, variant: &str) -> bool {
+        let Some(running) = self.running.get() else { return false };
+        let flags = running.set.load();
+        let plan = flags.get(name).and_then(|flag| flag.document.rollout.as_ref());
+        if plan.is_none_or(|plan| !plan.is_under_way(self.store.space().now())) {
+            return false;
+        }
+        let served = &mut self.observed().served;
+        if served.len() == SERVED_MAX {
+            served.pop_front();
+        }
+        served.push_back((trace_id, format!("{name}={variant}")));
+        true
+    }
+
+    /// Counts a call that has ended without a response against the variants that its handler has been served.
+    pub(crate) fn observe_unanswered(self: &Arc<Self>, trace_id: u128) {
+        let mut observed = self.observed();
+        let of_call = observed.served.iter().filter(|(id, _)| *id == trace_id);
+        let variants = std::collections::BTreeSet::from_iter(of_call.map(|(_, it)| it.clone()));
+        observed.served.retain(|(id, _)| *id != trace_id);
+        drop(observed);
+        variants.iter().for_each(|it| self.observe(it, false));
     }
 
     /// Takes the outcomes to report. The reporting task ends when there are none.

@@ -27,7 +27,7 @@ use outrigger_server::{
         presence::Presence,
     },
     names,
-    observation::{EdgeKind, Observation, Outcome},
+    observation::{EdgeKind, Observation, Outcome, WatchedWork, WorkKind},
     trace::{FinishedSpan, SpanKind, SpanStatus, Started, Trace, add_binary},
 };
 use outrigger_work::{Away, Caller, NoAnswer};
@@ -77,11 +77,13 @@ impl Handler for AppJobHandler {
             let (policy, state) = (&Policy::default(), &PolicyState::default());
             let attempt = |due| self.send(name, job, &trace, due);
             let caller = Caller { world, policy, state, leaving };
+            let work = self.host.metrics.begin_work(WorkKind::Jobs, &self.host.world);
             let done = match caller.try_call(due, |_| Class::Ignored, attempt).await {
                 Ok(done) => done,
                 Err(NoAnswer::Failed(why)) => Err(CallFailure::Failed(why.to_string())),
                 Err(away) => return Err(CallFailure::Away(away.to_string())),
             };
+            WatchedWork::end(work, done.is_err());
             self.record(name, &trace, started, &done);
             done
         })

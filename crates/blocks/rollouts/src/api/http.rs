@@ -5,11 +5,14 @@ use super::{
     messages::{NewRollout, RolloutList, RolloutStatus, VersionOutcomes},
 };
 use crate::{
+    counts::Kind,
     follow::{app_of, instances},
-    progress::{Next, Seen},
+    progress::Next,
+    seen::Seen,
     store::{Rollouts, fault},
     tables::{App, Phase, Rollout, Step},
 };
+use outrigger_calls::WorkKind;
 use outrigger_kernel::Wall;
 use outrigger_resilience::rollout::OUTCOMES_MIN;
 use outrigger_resources::spellings;
@@ -123,12 +126,13 @@ fn shown((namespace, id): &App, rollout: &Rollout, seen: &Seen, now: Wall) -> Ro
     };
     let step =
         |it: &Step| format!("{}%:{}", it.percent, it.duration_ms.map_or("manual".to_owned(), time));
+    let has_had = |kind| [&seen.new, &seen.old].iter().any(|it| it.counts.of_work(kind).count > 0);
     let outcomes = [("new", &seen.new), ("old", &seen.old)]
         .into_iter()
         .filter(|_| rollout.is_running())
         .flat_map(|(side, it)| {
             let ready = it.is_ready(now);
-            let of_kind = move |(kind, it): (&str, &crate::tables::Outcomes)| VersionOutcomes {
+            let of_kind = move |(kind, it): (&str, crate::tables::Outcomes)| VersionOutcomes {
                 side: side.to_owned(),
                 ready,
                 kind: kind.to_owned(),
@@ -136,7 +140,14 @@ fn shown((namespace, id): &App, rollout: &Rollout, seen: &Seen, now: Wall) -> Ro
                 failed: it.failed,
                 p99_ms: it.p99_ms(),
             };
-            [("calls", &it.counts.calls), ("events", &it.counts.events)].map(of_kind)
+            let listed = Kind::ALL.into_iter().filter_map(move |(kind, name)| match kind {
+                Kind::Work(kind) if kind == WorkKind::Calls || has_had(kind) => {
+                    Some((name, it.counts.of_work(kind)))
+                }
+                Kind::Events => Some((name, it.counts.events.clone())),
+                _ => None,
+            });
+            listed.map(of_kind)
         });
     RolloutStatus {
         app: if namespace == "default" { id.clone() } else { format!("{id}.{namespace}") },

@@ -14,7 +14,7 @@ pub struct NewRollout {
     pub steps: String,
     /// How long the new version has all work before it has won; 10 minutes by default.
     pub bake: Option<String>,
-    /// How many calls or events it needs in each step; 200 by default.
+    /// How many outcomes it needs in each step, and of each kind of work before it wins; 200 by default.
     pub outcomes: Option<u32>,
     /// How long its first ready instance is waited for; 10 minutes by default.
     pub ready_within: Option<String>,
@@ -52,7 +52,7 @@ pub struct RolloutStatus {
     pub losers: Vec<String>,
 }
 
-/// The calls or the events of one side.
+/// One kind of work of one side.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VersionOutcomes {
@@ -60,7 +60,7 @@ pub struct VersionOutcomes {
     pub side: String,
     /// Whether it has a ready instance.
     pub ready: bool,
-    /// `calls` or `events`.
+    /// `calls`, `events`, `saga steps`, `jobs`, `binding events`, `activities`, `workflows` or `actor turns`.
     pub kind: String,
     /// How many there were.
     pub count: u64,

@@ -134,5 +134,7 @@ async fn publish(host: &Host, Announcement { id, instance }: &Announcement) -> R
         instance.destination.clone().unwrap_or_default(),
     );
     let trace = trace_below(host, instance.trace.as_ref());
-    Topic::find(host, &to.pubsub, &to.topic)?.relay(event, &trace).await
+    let pubsub =
+        super::renames::pubsub(host, &to.pubsub, &to.topic).unwrap_or_else(|_| to.pubsub.clone());
+    Topic::find(host, &pubsub, &to.topic)?.relay(event, &trace).await
 }

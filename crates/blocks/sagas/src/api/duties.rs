@@ -1,6 +1,6 @@
 //! What a runtime does in the background for sagas and workflows: one task for each trigger and each reply topic.
 
-use super::{actions::HostActions, announcer, schedules, topics};
+use super::{actions::HostActions, announcer, renames, schedules, topics};
 use crate::Sagas;
 use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, Wall, within};
@@ -119,7 +119,11 @@ impl Duties {
         let documents = &host.components.load_full().workflows;
         let mut replies: BTreeSet<_> =
             documents.iter().flat_map(|it| &it.saga).flat_map(|it| it.reply_topics()).collect();
-        replies.extend(self.sagas.reply_topics().borrow().iter().flatten().cloned());
+        replies.extend(self.sagas.reply_topics().borrow().iter().flatten().map(|it| TopicName {
+            pubsub:
+                renames::pubsub(host, &it.pubsub, &it.topic).unwrap_or_else(|_| it.pubsub.clone()),
+            topic: it.topic.clone(),
+        }));
         let mut duties: Vec<_> = replies.into_iter().map(Duty::Replies).collect();
         for document in documents {
             duties.extend(document.triggers.iter().enumerate().map(|(index, (own, trigger))| {

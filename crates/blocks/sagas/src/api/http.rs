@@ -1,7 +1,7 @@
 //! Sagas over HTTP. Their instances are read, signalled, suspended and purged with the routes of workflows.
 
 use super::{Duties, codes};
-use crate::{Order, Refusal, facts::parsed};
+use crate::{EXTENSION, Order, Refusal, facts::parsed};
 use outrigger_kernel::{Deadline, within};
 use outrigger_resources::json::{self, without_bom};
 use outrigger_server::{
@@ -155,9 +155,12 @@ async fn start(
     let Some(deadline) = wait.map(|wait| Deadline::after(&*x.host.world, wait)) else {
         return Ok(Json(answer));
     };
-    let ended =
-        within(&*x.host.world, deadline, workflows.sagas().get(&answer.id, Until::Ended, false))
-            .await;
+    let ended = within(
+        &*x.host.world,
+        deadline,
+        workflows.extension(EXTENSION).get(&answer.id, Until::Ended, false),
+    )
+    .await;
     if let Ok(Ok(Some(Found { instance, .. }))) = ended {
         api::status(&instance).clone_into(&mut answer.runtime_status);
         answer.output = instance.output.as_ref().map(|output| parsed(Some(output)));

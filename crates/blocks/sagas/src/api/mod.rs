@@ -10,10 +10,12 @@
 
 mod actions;
 mod announcer;
+mod calls;
 pub(crate) mod codes;
 mod duties;
 pub mod http;
 mod problems;
+mod renames;
 mod schedules;
 mod stream_events;
 mod topics;

@@ -1,6 +1,6 @@
 //! The sagas that wait for an operator, or are past their deadline.
 
-use crate::Status;
+use crate::{EXTENSION, Status};
 use outrigger_keyspace::StoreFault;
 use outrigger_server::{
     Host, clock,
@@ -10,7 +10,7 @@ use outrigger_workflow::Workflows;
 
 pub(crate) async fn problems(host: &Host, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
     let Some(workflows) = Workflows::of(host) else { return Ok(Vec::new()) };
-    let noted = workflows.noted_sagas(|app| apps.contains(app)).await?;
+    let noted = workflows.noted(EXTENSION, |app| apps.contains(app)).await?;
     let problems = noted.into_iter().filter_map(|(app, id, instance)| {
         let status: Status = serde_json::from_str(instance.custom_status.as_ref()?).ok()?;
         let (kind, what, command) = match status {

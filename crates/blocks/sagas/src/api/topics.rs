@@ -4,7 +4,7 @@ use super::{
     duties::{Duties, Duty, Stages},
     stream_events::StreamEvent,
 };
-use crate::engine::short_hash;
+use crate::{EXTENSION, engine::short_hash};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
@@ -334,7 +334,7 @@ pub(super) async fn start(
 /// The instance `id` of a saga or a workflow, with its input.
 pub(super) async fn find(host: &Host, id: &str) -> Result<Option<Found>, Fault> {
     let workflows = api::find(host, None)?;
-    for engine in [workflows.sagas(), &workflows] {
+    for engine in [workflows.extension(EXTENSION), &workflows] {
         let found = engine.get(id, Until::Now, true).await;
         if let Some(found) = found.map_err(|error| api::fault(&super::codes::SAGA, &error))? {
             return Ok(Some(found));

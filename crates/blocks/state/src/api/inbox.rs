@@ -13,7 +13,7 @@ use outrigger_coordination::Fence;
 use outrigger_kernel::Deadline;
 use outrigger_server::{
     errors::Fault,
-    idempotency::{RequestKey, once},
+    idempotency::{RequestKey, inbox::InboxCall, once},
     names,
     trace::Trace,
 };
@@ -58,7 +58,15 @@ impl Transaction<'_> {
         let marker = entry(metadata, names::INBOX_ID).map(|id| store.marker(id, sibling, metadata));
         let (key, change) = marker.transpose()?.unzip();
         self.changes.extend(change);
-        let result = self.commit(fences, trace, deadline).await;
+        let result = match entry(metadata, names::INBOX_ID)
+            .and_then(|id| InboxCall::named_by(store.host, id))
+        {
+            Some(call) => {
+                let committing = Box::pin(self.commit(fences, trace, deadline));
+                Box::pin(call.while_open(store.host, store.commit(), committing)).await
+            }
+            None => self.commit(fences, trace, deadline).await,
+        };
         store.is_duplicate(key.as_deref(), result, deadline).await
     }
 }

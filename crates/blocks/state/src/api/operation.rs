@@ -84,7 +84,7 @@ impl fmt::Debug for StateComponent {
 
 /// A state store, bound to one app.
 pub(super) struct StateStore<'a> {
-    host: &'a Host,
+    pub(super) host: &'a Host,
     trace: &'a Trace,
     pub(super) component: Arc<StateComponent>,
     /// The cache through which the request has named it.

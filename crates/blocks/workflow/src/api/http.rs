@@ -159,7 +159,7 @@ async fn get(
     let parent = found.instance.parent.clone().filter(|_| waits.is_some());
     let trace = found.instance.trace.as_ref().filter(|_| waits.is_some());
     Ok(Json(WorkflowStatus {
-        is_saga: workflows.0.has_sagas(),
+        is_saga: workflows.0.extension().is_some(),
         trace_id: trace.and_then(|trace| trace.trace_parent.split('-').nth(1)).map(str::to_owned),
         parent: parent.map(|parent| ParentWorkflow {
             id: parent.workflow_instance.unwrap_or_default().instance_id,
@@ -181,7 +181,7 @@ async fn stuck(
 ) -> Result<Json<StuckWorkflows>, Fault> {
     let (workflows, mut stuck, mut is_complete) =
         (find(x.host, request.query().app_id.get())?, Vec::new(), true);
-    for engine in [Some(&workflows), workflows.used_sagas()].into_iter().flatten() {
+    for engine in workflows.engines_in_use() {
         let found = engine.stuck().await.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
         stuck.extend(found.0);
         is_complete &= found.1;

@@ -40,7 +40,7 @@ pub(super) async fn list(
     // One more than the limit, to tell whether there are more.
     let (mut found, mut scanned, mut size) = (Vec::new(), 0, limit.saturating_add(1));
     let next = 'pages: loop {
-        let read = workflows.list_with_sagas((order, after.as_deref()), size, status_filter).await;
+        let read = workflows.list_all((order, after.as_deref()), size, status_filter).await;
         let (page, more) = read.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
         let is_last = !more || page.is_empty();
         scanned += page.len();

@@ -1,13 +1,13 @@
 //! Metrics and traces of workflows. Spans have Dapr's names: `create_orchestration||order` for the start, below it
 //! `orchestration||order` for the instance, and below that its child workflows and `activity||charge`.
 
-use crate::{Action, Instance, Observer, metrics};
+use crate::{Action, Instance, Observer, metrics, refusal::is_declined};
 use outrigger_kernel::{TraceContext, Wall, World};
 use outrigger_proto::workflows::{self as pb, OrchestrationStatus, history_event::EventType};
 use outrigger_server::{
     Host,
     metrics::AppMetrics,
-    observation::{EdgeKind, Observation, Outcome},
+    observation::{EdgeKind, Observation, Outcome, WatchedWork, WorkKind},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, TelemetrySink, Trace},
 };
 use prost::Message;
@@ -52,6 +52,34 @@ impl Telemetry {
             metrics: host.metrics.clone(),
             spans: Arc::clone(&host.telemetry),
             body_bytes_max: host.settings.max_body_bytes,
+        }
+    }
+
+    /// Metrics and spans show every `failure`, while `outcome` says whether the app is in trouble.
+    fn record_activity(
+        &self,
+        request: &pb::ActivityRequest,
+        failure: Option<&str>,
+        outcome: Outcome<'_>,
+        took: Duration,
+    ) {
+        metrics::activity_ended(&self.metrics, &request.name, failure.is_none(), took);
+        let instance = request.workflow_instance.as_ref().map_or("", |one| &one.instance_id);
+        self.metrics.observe(&Observation {
+            trace: context(request.parent_trace_context.as_ref()),
+            subject: instance,
+            ..Observation::new(EdgeKind::Activity, ("", &request.name), took, outcome)
+        });
+        if let Some(ids) = sampled(request.parent_trace_context.as_ref()) {
+            let span = Span {
+                step: Step::Activity(request.task_id),
+                name: &request.name,
+                version: request.version.as_deref(),
+                instance,
+                took,
+                failure: failure.map(str::to_owned),
+            };
+            self.record(ids, span);
         }
     }
 
@@ -173,6 +201,12 @@ impl Observer for Telemetry {
         };
         metrics::workflow_ended(&self.metrics, &instance.name, status, took);
         let failure = instance.failure.as_ref().map(|failure| &failure.error_message);
+        let outage =
+            instance.failure.as_ref().filter(|it| !is_declined(it)).map(|it| &it.error_message);
+        WatchedWork::end(
+            self.metrics.begin_work(WorkKind::Workflows, &self.world),
+            outage.is_some(),
+        );
         let parent = instance.parent.as_ref().and_then(|it| it.workflow_instance.as_ref());
         // An instance is not slow for waiting until the time that it was scheduled for.
         let ran = took
@@ -181,7 +215,7 @@ impl Observer for Telemetry {
             trace: context(instance.trace.as_ref()),
             subject: id,
             parent_instance: parent.map_or("", |it| &it.instance_id),
-            ..Observation::new(EdgeKind::Workflow, ("", &instance.name), ran, Outcome::of(failure))
+            ..Observation::new(EdgeKind::Workflow, ("", &instance.name), ran, Outcome::of(outage))
         });
         if let Some(ids) = sampled(instance.trace.as_ref()) {
             let span = Span {
@@ -211,24 +245,15 @@ impl Observer for Telemetry {
         failure: Option<&String>,
         took: Duration,
     ) {
-        metrics::activity_ended(&self.metrics, &request.name, failure.is_none(), took);
-        let instance = request.workflow_instance.as_ref().map_or("", |one| &one.instance_id);
-        self.metrics.observe(&Observation {
-            trace: context(request.parent_trace_context.as_ref()),
-            subject: instance,
-            ..Observation::new(EdgeKind::Activity, ("", &request.name), took, Outcome::of(failure))
-        });
-        if let Some(ids) = sampled(request.parent_trace_context.as_ref()) {
-            let span = Span {
-                step: Step::Activity(request.task_id),
-                name: &request.name,
-                version: request.version.as_deref(),
-                instance,
-                took,
-                failure: failure.cloned(),
-            };
-            self.record(ids, span);
-        }
+        self.record_activity(request, failure.map(String::as_str), Outcome::of(failure), took);
+    }
+
+    fn activity_refused(&self, request: &pb::ActivityRequest, reason: &str, took: Duration) {
+        self.record_activity(request, Some(reason), Outcome::Ok, took);
+    }
+
+    fn watch_activity(&self) -> Option<WatchedWork> {
+        self.metrics.begin_work(WorkKind::Activities, &self.world)
     }
 
     fn access_decided(&self, caller: &str, action: Action, is_allowed: bool) {

@@ -27,14 +27,14 @@ pub fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
 fn found(own: &Workflows, found: Result<Workflows, WorkflowError>) -> Result<Workflows, Fault> {
     let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     if found.app() != own.app() {
-        found.expect_sagas();
+        own.extensions().for_each(|it| found.extension(*it).expect_instances());
     }
     Ok(found)
 }
 
-/// The engine that has the instance `id`: `workflows`, or that of their sagas.
+/// The engine that has the instance `id`: `workflows`, or that of an extension.
 pub(super) async fn holder(workflows: Workflows, id: &str) -> Result<Workflows, Fault> {
-    if workflows.used_sagas().is_none() {
+    if workflows.engines_in_use().len() == 1 {
         return Ok(workflows);
     }
     let holding: BoxFuture<'_, _> = Box::pin(workflows.holding(id));

@@ -5,9 +5,9 @@
 
 use crate::{
     Obstacle, Workflows,
+    extension::owner_of,
     history::decoded,
     read::current_record,
-    sagas::{names_of, owner_of},
     stuck::{TURNS_MAX, failing, failing_in_runs, interrupted, last_events},
     tables::{BY_STATUS, Caller, INBOX, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
     time::micros,
@@ -209,13 +209,10 @@ impl Search<'_> {
         let (Some(caller), Ok(event)) = (message.requested_by, decoded(&message.event)) else {
             return Ok(None);
         };
-        let waiting =
-            current_record(self.snapshot, &Keys::new(&caller.app, &caller.instance)).await?;
+        let is_wanted = caller.wants(self.snapshot, event.event_id).await?;
         let instance =
             Instance { claims: message.claim.into_iter().collect(), ..Instance::default() };
-        Ok(waiting
-            .is_some_and(|it| caller.waits(&it, event.event_id))
-            .then_some((instance, (caller, event))))
+        Ok(is_wanted.then_some((instance, (caller, event))))
     }
 
     /// What holds the instance up although its app has workers, and the events that were read to tell.
@@ -348,7 +345,7 @@ pub(crate) async fn gauges(
     let mut samples = Vec::new();
     for app in running {
         let mut value = 0.0;
-        for name in names_of(&app).iter().filter(|name| stored.contains(*name)) {
+        for name in workflows.stored_names(&app).iter().filter(|name| stored.contains(*name)) {
             value +=
                 with_status(&*snapshot, name, OrchestrationStatus::Running).await?.len() as f64;
         }

@@ -212,7 +212,7 @@ async fn purge(
                 let from_us = filter.created_time_from.as_ref().map(micros);
                 let to_us = filter.created_time_to.as_ref().map(micros);
                 let (purge, mut all) = (Purge { from_us, to_us, states }, (0, true));
-                for engine in [Some(&workflows), workflows.used_sagas()].into_iter().flatten() {
+                for engine in workflows.engines_in_use() {
                     let (count, is_complete) = engine.purge_all(purge.clone()).await?;
                     all = (all.0 + count, all.1 && is_complete);
                 }
@@ -235,13 +235,28 @@ type Items = Pin<Box<dyn Stream<Item = Result<WorkItem, Status>> + Send>>;
 /// that queue, where they can be neither withdrawn nor given to another worker, and must leave room for a turn.
 const JAVASCRIPT_CONCURRENCY: [usize; 2] = [32, 9];
 
+/// The Python SDK's worker has this many threads more than its machine has processors, and queues what does not fit.
+const PYTHON_EXTRA_THREADS: usize = 4;
+
+/// One thread is left for turns. An app that has a larger pool says so with a limit of its own.
+fn python_concurrency(workflows: &Workflows) -> [usize; 2] {
+    if workflows.0.limits().activities.per_process.is_some() {
+        return WORKER_CONCURRENCY;
+    }
+    let [turns, _] = WORKER_CONCURRENCY;
+    [turns, std::thread::available_parallelism().map_or(1, usize::from) + PYTHON_EXTRA_THREADS - 1]
+}
+
 async fn work(x: Call, request: Request<pb::GetWorkItemsRequest>) -> Answer<Items> {
     let workflows = find(&x.host, None)?;
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok());
     let is_javascript = agent.is_some_and(|agent| agent.contains("grpc-node-js"));
+    let is_python = agent.is_some_and(|agent| agent.contains("grpc-python"));
     let capabilities = request.into_inner().capabilities;
     let items = if is_javascript {
         workflows.connect_draining(&capabilities, JAVASCRIPT_CONCURRENCY, x.connection.clone())
+    } else if is_python {
+        workflows.connect(&capabilities, python_concurrency(&workflows))
     } else {
         workflows.connect(&capabilities, WORKER_CONCURRENCY)
     };
@@ -330,7 +345,7 @@ async fn list(
         request.page_size.and_then(|size| usize::try_from(size).ok()).unwrap_or(DEFAULT_PAGE_SIZE);
     let after = request.continuation_token;
     let workflows = find(&x.host, None)?;
-    let listed = workflows.list_with_sagas((Order::Oldest, after.as_deref()), max, None).await;
+    let listed = workflows.list_all((Order::Oldest, after.as_deref()), max, None).await;
     let (instances, more) = listed.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let last = instances.last().filter(|_| more);
     let continuation_token = last.map(|(id, instance)| Order::Oldest.position(id, instance));

@@ -1,7 +1,7 @@
 //! Claims the activities of an instance, and starts them once the claims are stored.
 //!
 //! An activity without a claim is queued. It is claimed in a commit that depends on the instance's record, so none
-//! starts after the instance has ended; usually that is the commit of the turn that schedules it.
+//! starts after the instance has been terminated; usually that is the commit of the turn that schedules it.
 
 use super::{Next, Runner, save::Commit};
 use crate::{
@@ -176,10 +176,12 @@ impl Runner {
             let history =
                 propagated_history(app, id, record, task.history_propagation_scope, past, &[]);
             let mut request = activity::request((id, &record.run), event.event_id, task, history);
-            if self.hub.has_sagas() && record.interruptions.contains_key(&event.event_id) {
+            let mut interruptions = record.interruptions.get(&event.event_id).copied().unwrap_or(0);
+            // An extension decides by itself what follows an interruption.
+            if self.hub.extension().is_some() && std::mem::take(&mut interruptions) > 0 {
                 request.version = Some(crate::REPEATED.to_owned());
             }
-            self.hub.start_activity(id, ticket, request, event.timestamp);
+            self.hub.start_activity(id, ticket, request, event.timestamp, interruptions);
         }
         Ok(())
     }

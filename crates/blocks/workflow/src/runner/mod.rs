@@ -23,6 +23,7 @@
 //! | `activities.rs` | claiming and starting the instance's activities |
 //! | `declines.rs` | work that the workers lack the code for |
 //! | `remote.rs` | an activity that another app has requested |
+//! | `unawaited.rs` | activities that outlive their run |
 //! | `save.rs` | commits |
 
 mod activities;
@@ -33,6 +34,7 @@ mod remote;
 mod save;
 mod start;
 mod turns;
+mod unawaited;
 
 pub(crate) use start::{StartRequest, beginning};
 

@@ -1,20 +1,19 @@
-//! Runs an activity that a workflow of another app has requested.
+//! Runs an activity that a workflow of another app has requested, or that has outlived its run.
 //!
 //! The request is the only message of an inbox without a record. It holds the claim, and the commit that sends the
 //! result to the caller deletes it.
 
-use super::{Next, Runner, load::NewEvent, save::Commit};
+use super::{Next, Runner, load::NewEvent, save::Commit, unawaited};
 use crate::{
     access::DENIED,
     activity,
     admission::Class,
-    read,
     tables::{Caller, Claim, Message, Offer, put},
     turn::Outgoing,
     workers::Kind,
 };
 use bytes::Bytes;
-use outrigger_keyspace::StoreFault;
+use outrigger_keyspace::{Level, StoreFault, Write};
 use outrigger_proto::workflows::{
     HistoryEvent, PropagatedHistory, TaskScheduledEvent, history_event::EventType,
 };
@@ -34,6 +33,10 @@ impl Request {
     fn commit(&self) -> Commit {
         Commit { required: Some((self.row.clone(), Some(self.revision))), ..Commit::default() }
     }
+}
+
+fn propagated(ancestry: Bytes) -> Option<PropagatedHistory> {
+    if ancestry.is_empty() { None } else { PropagatedHistory::decode(ancestry).ok() }
 }
 
 impl Runner {
@@ -58,7 +61,9 @@ impl Runner {
         else {
             return Ok(Next::Wait);
         };
-        message.has_begun |= message.claim.is_some() && !self.given_back.contains(&number);
+        let is_interrupted = message.claim.is_some() && !self.given_back.contains(&number);
+        message.has_begun |= is_interrupted;
+        message.interruptions += u32::from(is_interrupted);
         let offer = message.offer.as_ref();
         let may_run = slot.is_some() || offer.is_some_and(|it| hub.takes(it));
         let is_declined = offer.is_some_and(|offer| hub.has_declined(offer));
@@ -99,11 +104,10 @@ impl Runner {
         if let (true, Some(ticket)) =
             (self.commit(commit).await? && message.claim.is_some(), ticket)
         {
-            let ancestry = Some(message.ancestry).filter(|ancestry| !ancestry.is_empty());
-            let history = ancestry.and_then(|ancestry| PropagatedHistory::decode(ancestry).ok());
+            let history = propagated(message.ancestry);
             let request =
                 activity::request((&caller.instance, &caller.run), number, task.clone(), history);
-            hub.start_activity(&id, ticket, request, event.timestamp);
+            hub.start_activity(&id, ticket, request, event.timestamp, message.interruptions);
         }
         Ok(Next::Again)
     }
@@ -137,15 +141,14 @@ impl Runner {
     /// The commit that deletes the request.
     fn deletion(&self, request: &Request) -> Commit {
         let offer = request.message.offer.iter();
-        let writes = offer.map(|_| self.keys.offers_write(0, false)).collect();
+        let mark = Write::Delete { key: unawaited::mark_of(self.keys.instance.clone()) };
+        let writes = offer.map(|_| self.keys.offers_write(0, false)).chain([mark]).collect();
         Commit { writes, rows: vec![request.row.clone()], ..request.commit() }
     }
 
-    /// Whether the caller still waits for its activity `number`.
     async fn is_wanted(&self, caller: &Caller, number: i32) -> Result<bool, StoreFault> {
-        let waiting = read::record(&self.hub.space, &caller.app, &caller.instance).await?;
-        let waits = waiting.is_some_and(|it| caller.waits(&it, number));
-        Ok(waits || Bug::StartActivitiesAfterEnd.is_planted())
+        let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
+        Ok(caller.wants(&*snapshot, number).await? || Bug::StartActivitiesAfterEnd.is_planted())
     }
 
     /// Gives the requested activity the result that the access policy denies it.

@@ -82,8 +82,11 @@ impl Runner {
         encoded: &[Bytes],
         mut commit: Commit,
     ) -> Result<bool, StoreFault> {
-        let Turn { mut record, events, outgoing, mut timers, cleared, next_run } = turn;
+        let Turn { mut record, events, outgoing, mut timers, cleared, next_run, unawaited } = turn;
         commit.outgoing.extend(outgoing);
+        if let Some(run) = unawaited {
+            self.detach_activities(*run, &events, &mut commit)?;
+        }
         let is_first = self.record().is_some_and(|it| it.started_us < record.started_us);
         let past = self.loaded.iter().filter(|it| !it.record.is_new).flat_map(|it| &it.events);
         let bytes = past.map(|it| it.bytes).chain(encoded.iter().map(Bytes::len)).sum();
@@ -103,7 +106,7 @@ impl Runner {
         let deleted = cleared.iter().map(|timer| Write::Delete { key: self.keys.timer(*timer) });
         commit.writes.extend(deleted.chain(timers.iter().map(|it| self.keys.timer_write(*it))));
         let was_noted = self.record().is_some_and(|it| it.custom_status.is_some());
-        commit.writes.extend(self.hub.saga_writes(&self.keys, was_noted, &mut record));
+        commit.writes.extend(self.hub.extension_writes(&self.keys, was_noted, &mut record));
         commit.writes.extend(self.hub.announce(&self.keys.instance, &mut record, is_first));
         let taken = self.release_claims(&mut record, &mut commit);
         if commit.is_fenced {

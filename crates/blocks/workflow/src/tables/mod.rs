@@ -17,9 +17,10 @@
 //! | `0x060b` | app, instance, run, event number | [`Child`]: a child of a run that has continued as new, or an adopted descendant |
 //! | `0x060c` | app, instance | [`Offered`]: the instance has work that any process may do |
 //! | `0x060d` | app, stamp | [`Announcement`](crate::Announcement): a start or an end that is not published yet |
-//! | `0x060e` | app, instance | [`Mark`]: the saga has a custom status |
+//! | `0x060e` | app, instance | [`Mark`]: the instance of an extension has a custom status |
 //! | `0x060f` | app, instance, stamp | [`Withheld`]: a request of the instance that waits with it for an operator |
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
+//! | `0x0611` | id of a request | [`Mark`]: the activity is to run although its run has ended |
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 
@@ -52,6 +53,7 @@ pub(crate) const OFFERS: Table<(String, String), Offered> = Table::new(0x060c);
 pub(crate) const NOTED: Table<(String, String), Mark> = Table::new(0x060e);
 pub(crate) const WITHHELD: Table<(String, String, Stamp), Withheld> = Table::new(0x060f);
 pub(crate) const POLICIES: Table<(String, String), Policy> = Table::new(0x0610);
+pub(crate) const UNAWAITED: Table<(String,), Mark> = Table::new(0x0611);
 
 /// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
 pub(crate) const SLOTS: u32 = 16;
@@ -98,6 +100,9 @@ pub(crate) struct Message {
     /// For an activity that another app requests: whether it has lost a worker or a process that was running it.
     #[prost(bool, tag = "9")]
     pub(crate) has_begun: bool,
+    /// How often it has.
+    #[prost(uint32, tag = "10")]
+    pub(crate) interruptions: u32,
     /// The app whose workflow has sent the message, if that is another app.
     #[prost(string, tag = "20")]
     pub(crate) sender: String,

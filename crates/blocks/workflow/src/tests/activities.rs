@@ -334,3 +334,47 @@ async fn activities_keep_their_claims_and_permits_while_the_store_is_away() {
     setup.pass(120).await;
     assert_eq!(runs(&setup), 18);
 }
+
+#[tokio::test(start_paused = true)]
+async fn activities_that_nobody_waits_for_run_once_each() {
+    for script in ["fire:shop", "fire:shop again:", "fire:pay", "fire:pay again:"] {
+        let setup = Setup::new();
+        let shop = setup.app("shop");
+        let activities = Limit { per_process: Some(2), ..Limit::default() };
+        shop.set_limits(Limits { activities, ..Limits::default() });
+        let own = setup.scripted(&shop);
+        shop.start(start("a", "order", script)).await.unwrap();
+        assert_eq!(end(&shop, "a").await.0, "Completed");
+        shop.purge("a", true, false).await.unwrap();
+        let other = setup.scripted(&setup.app("pay"));
+        setup.pass(60).await;
+        let mut numbers = Vec::from_iter(
+            [own, other].iter().flat_map(|ran| ran.lock().unwrap().clone()).map(|it| it.task_id),
+        );
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(0..30), "{script}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_activity_that_keeps_crashing_its_worker_fails() {
+    use futures_util::StreamExt;
+
+    let setup = Setup::new();
+    let [shop, pay] = ["shop", "pay"].map(|id| setup.app(id));
+    setup.scripted(&shop);
+    shop.start(start("a", "order", "activity:pay:charge")).await.unwrap();
+    let mut crashes = 0;
+    let crashing = async {
+        while crashes <= 10 {
+            pay.connect(&[], crate::WORKER_CONCURRENCY).next().await;
+            crashes += 1;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = crashing => panic!("it is started without end"),
+        (_, output) = end(&shop, "a") => assert_eq!(output.unwrap(), "WorkerLost"),
+    }
+    assert_eq!(crashes, 10);
+}

@@ -1,7 +1,8 @@
 //! A worker whose workflows are scripts in their input, for calls between apps.
 //!
 //! A script is a list of steps, each waited for: `activity:APP:NAME`, `child:APP:NAME:SCRIPT` (with `+` between its
-//! steps), `timer`, `event`, `send:APP:ID` and `again:SCRIPT`. The output has each step's result or error type.
+//! steps), `timer`, `event`, `send:APP:ID` and `again:SCRIPT`. A first step `fire:APP` starts 30 activities and waits for none.
+//! The output has each step's result or error type.
 
 use super::Setup;
 use crate::{Work, Workflows};
@@ -83,7 +84,21 @@ fn replay(events: &[HistoryEvent]) -> (&str, Vec<String>) {
 
 fn actions(events: &[HistoryEvent]) -> Vec<pb::WorkflowAction> {
     let (script, results) = replay(events);
-    let id = results.len() as i32;
+    if let Some(rest) = script.strip_prefix("fire:") {
+        let (app, rest) = rest.split_once(' ').unwrap_or((rest, ""));
+        let fired =
+            (0..30).flat_map(|id| next_action(events, &format!("activity:{app}:mail"), &[], id));
+        return fired.chain(next_action(events, rest, &[], 30)).collect();
+    }
+    next_action(events, script, &results, results.len() as i32)
+}
+
+fn next_action(
+    events: &[HistoryEvent],
+    script: &str,
+    results: &[String],
+    id: i32,
+) -> Vec<pb::WorkflowAction> {
     let end = |status: OrchestrationStatus, result| {
         let (workflow_status, result) = (status.into(), Some(result));
         Action::CompleteWorkflow(pb::CompleteWorkflowAction {

@@ -183,6 +183,7 @@ impl Turn {
         if self.record.has_ended() || !self.next_run.is_empty() {
             return;
         }
+        self.leave_activities();
         let record = &mut self.record;
         let start_event = pb::ExecutionStartedEvent {
             name: record.name.clone(),
@@ -223,6 +224,13 @@ impl Turn {
             unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event));
         self.next_run = vec![HistoryEvent { router, ..start_event }];
         self.next_run.extend(done.carryover_events);
+    }
+
+    /// Lets the activities that the run has not waited for outlive it.
+    fn leave_activities(&mut self) {
+        if !self.record.activities.is_empty() {
+            self.unawaited = Some(Box::new(self.record.clone()));
+        }
     }
 
     /// Ends the instance and notifies its parent. Only the first completion counts.
@@ -268,12 +276,15 @@ impl Turn {
             let ended = HistoryEvent { router, ..unnumbered_event(context.now_us, event_type) };
             self.send(app, waiting.instance_id, ended, &run);
         }
+        // An operator who completes a restored instance has seen that its work is done.
+        if status != OrchestrationStatus::Terminated && !self.record.is_stopped() {
+            self.leave_activities();
+        }
         let record = &mut self.record;
         record.set_state(status);
         record.ended_us = context.now_us;
         record.output = output;
         record.failure = failure;
-        // Activities that no worker has yet end with their instance.
         if !Bug::StartActivitiesAfterEnd.is_planted() {
             record.activities.clear();
             record.remote_activities.clear();

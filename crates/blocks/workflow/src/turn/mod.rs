@@ -57,6 +57,8 @@ pub(crate) struct Turn {
     pub(crate) cleared: Vec<PendingTimer>,
     /// For continue-as-new: the start event of the next run, followed by the events that are carried over.
     pub(crate) next_run: Vec<HistoryEvent>,
+    /// If the run has ended by itself with activities that have no result: its record just before.
+    pub(crate) unawaited: Option<Box<Instance>>,
 }
 
 /// A history event with this number and time.

@@ -39,6 +39,7 @@ use arc_swap::ArcSwapOption;
 use base::Families;
 use handles::{HandleTables, static_str_id};
 use http::{Method, StatusCode};
+use outrigger_calls::{CallWatch, WatchedWork, WorkKind};
 use outrigger_kernel::World;
 use paths::HttpLabels;
 use prometheus_client::registry::Registry;
@@ -196,6 +197,14 @@ pub struct AppMetrics {
     pub(crate) troubled: Arc<Notify>,
 }
 
+struct WorkWatch(Arc<dyn CallWatch>);
+
+impl std::fmt::Debug for WorkWatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("WorkWatch")
+    }
+}
+
 /// The metrics settings of the app's configuration.
 #[derive(Debug, Default)]
 struct MetricsConfig {
@@ -203,6 +212,7 @@ struct MetricsConfig {
     no_error_codes: AtomicBool,
     observer: OnceLock<Arc<dyn Observer>>,
     delivery_observer: OnceLock<Arc<dyn Observer>>,
+    work_watch: OnceLock<WorkWatch>,
 }
 
 /// Finds the families that count the operations on one kind of component, and record their latency.
@@ -269,6 +279,21 @@ impl AppMetrics {
     #[must_use]
     pub fn begin_delivery(&self, topic: &str) -> Option<Box<dyn Send + Sync>> {
         self.config.delivery_observer.get()?.begin_delivery(topic)
+    }
+
+    /// Sets the watch of the work that blocks hand to the app. Only the first call has an effect.
+    pub fn watch_work_with(&self, watch: Arc<dyn CallWatch>) {
+        self.config.work_watch.get_or_init(|| WorkWatch(watch));
+    }
+
+    /// Tells that watch that work begins. `None` while nothing is counted.
+    #[must_use]
+    pub fn begin_work(
+        &self,
+        kind: WorkKind,
+        world: &Arc<dyn outrigger_kernel::World>,
+    ) -> Option<WatchedWork> {
+        WatchedWork::begin(&*self.config.work_watch.get()?.0, kind, world)
     }
 
     /// Reports an operation to the observer. The path of a call is replaced by the pattern of `pathMatching` that it matches.

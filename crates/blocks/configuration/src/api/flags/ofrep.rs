@@ -173,7 +173,9 @@ async fn evaluate_one(
             let details = format!("there is no flag {key:?}");
             EvaluationFailure::new(StatusCode::NOT_FOUND, "FLAG_NOT_FOUND", details)
         })?;
-        Ok(json_reply(StatusCode::OK, &evaluate(key, flag, &target, x.host.world.wall())?))
+        let evaluated = evaluate(key, flag, &target, x.host.world.wall())?;
+        super::operation::note_served(x.host, x.trace, key, evaluated.variant);
+        Ok(json_reply(StatusCode::OK, &evaluated))
     };
     Ok(OneEvaluated(result.await.unwrap_or_else(|failure: EvaluationFailure<'_>| {
         EvaluationFailure { key: Some(key), ..failure }.reply()

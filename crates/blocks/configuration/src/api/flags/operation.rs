@@ -13,6 +13,7 @@ use outrigger_server::{
     Components, Host,
     errors::{Fault, malformed},
     names,
+    trace::Trace,
 };
 use serde_json::Value;
 use std::sync::{Arc, Weak};
@@ -47,6 +48,22 @@ pub(crate) fn response_hook(host: Weak<Host>) -> ResponseHook {
         }
     };
     ResponseHook { header: FLAGS_HEADER.clone(), run: Box::new(run) }
+}
+
+/// Has the call whose handler asks in `trace` count against `variant`, should the app crash or hang before it can name that.
+pub(crate) fn note_served(host: &Arc<Host>, trace: &Trace, flag: &str, variant: &str) {
+    if trace.parent.is_some()
+        && let Some(app) = &host.app
+        && find(host)
+            .is_ok_and(|store| store.flags.note_served(trace.context.trace_id, flag, variant))
+    {
+        let host = Arc::downgrade(host);
+        app.on_no_response(move |trace| {
+            if let Some(Ok(store)) = host.upgrade().map(|host| find(&host)) {
+                store.flags.observe_unanswered(trace.trace_id);
+            }
+        });
+    }
 }
 
 /// Maps the error of a flag operation on `store` to an API error.

@@ -84,14 +84,23 @@ impl Orders {
             async move { workflows.start(start).await.map(drop) }
         })
         .await;
-        let read =
-            async || engine.sagas().get(&id, Until::Now, false).await.unwrap().unwrap().instance;
+        let read = async || {
+            engine
+                .extension(outrigger_sagas::EXTENSION)
+                .get(&id, Until::Now, false)
+                .await
+                .unwrap()
+                .unwrap()
+                .instance
+        };
         let version = read().await.version;
         for signal in self.documents[locked(&self.versions)[&version]].signals.clone() {
             let (own, id) = (Arc::clone(&self), id.clone());
             let raise = move |workflows: Workflows, _| {
                 let (id, signal) = (id.clone(), signal.clone());
-                async move { workflows.sagas().raise(&id, &signal, None).await }
+                async move {
+                    workflows.extension(outrigger_sagas::EXTENSION).raise(&id, &signal, None).await
+                }
             };
             model.spawn(model.time(), async move { own.insist("raise", raise).await });
         }
@@ -189,8 +198,8 @@ impl Block for Orders {
         let versions = sagas.define([("order", &self.documents[index].definition)]);
         locked(&self.versions).extend(versions.into_values().map(|version| (version, index)));
         self.servers.serve(&host, (workflows.clone(), sagas.clone())).await;
-        workflows.sagas().drain(self.model.plan.grace()).await;
-        workflows.sagas().close().await;
+        workflows.extension(outrigger_sagas::EXTENSION).drain(self.model.plan.grace()).await;
+        workflows.extension(outrigger_sagas::EXTENSION).close().await;
         sagas.close();
     }
 

@@ -184,7 +184,11 @@ impl Actions for Caller {
         Box::pin(async move {
             if let Work::Lock { .. } = attempt.task.work {
                 let (keys, mark) = ([LOCKED.clone()], Bytes::new());
-                let held = self.1.sagas().hold((attempt.instance, attempt.run), &keys, &mark).await;
+                let held = self
+                    .1
+                    .extension(outrigger_sagas::EXTENSION)
+                    .hold((attempt.instance, attempt.run), &keys, &mark)
+                    .await;
                 return if held == Ok(None) { Ok(Json::NULL) } else { fail(Kind::Unavailable) };
             }
             match model.below(20) {

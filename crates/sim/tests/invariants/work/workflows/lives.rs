@@ -168,7 +168,6 @@ impl Shop {
         let begins = before.appeared.is_none() || before.run != after.run;
         if before.run != after.run {
             ledger.seen("a run that continues as new");
-            ledger.end(&flow.run_name(before.run), ledger.now());
             ledger.excuse(&format!("{} does not run", flow.run_name(before.run)), true);
 
             after.awaits.clear();
@@ -186,7 +185,9 @@ impl Shop {
             }
         }
         if before.ended.is_none() && after.ended.is_some() {
-            ledger.end(&run, ledger.now());
+            if after.status == Some(Status::Terminated) {
+                ledger.end(&run, ledger.now());
+            }
             ledger.happens(&format!("the end of {name}"));
             let Some((parent, step)) = flow.parent else { return };
             let mut excuses = self.turn_excuses(parent, step);

@@ -1,0 +1,55 @@
+//! Released names that speak of one [`Extension`].
+
+use crate::{Extension, Instance, WorkflowError, Workflows};
+use outrigger_keyspace::{Space, StoreFault};
+use outrigger_server::recovery::Unfinished;
+use std::collections::BTreeMap;
+use tokio_util::sync::CancellationToken;
+
+const SAGAS: Extension = Extension::new("sagas", "saga", WorkflowError::NotForSagas);
+
+impl Workflows {
+    /// The engine of the app's sagas.
+    #[deprecated(note = "use `extension` with `outrigger_sagas::EXTENSION`")]
+    #[must_use]
+    pub fn sagas(&self) -> &Self {
+        self.extension(SAGAS)
+    }
+
+    /// Says that the app may have instances of sagas.
+    #[deprecated(note = "use `expect_instances` of the extension's engine")]
+    pub fn expect_sagas(&self) {
+        self.extension(SAGAS).expect_instances();
+    }
+
+    /// Has [`Workflows::start`] take these names for sagas.
+    #[deprecated(note = "use `define` of the extension's engine")]
+    pub fn set_sagas(&self, versions: BTreeMap<String, String>, stored: CancellationToken) {
+        self.extension(SAGAS).define(versions, stored);
+    }
+
+    /// The sagas that have a custom status and have not ended.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    #[deprecated(note = "use `noted`")]
+    pub async fn noted_sagas(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<(String, String, Instance)>, StoreFault> {
+        self.noted(SAGAS, is_wanted).await
+    }
+}
+
+/// The stopped sagas, or else the stopped workflows in code.
+///
+/// # Errors
+/// When the store cannot be read.
+#[deprecated(note = "use `unfinished_of`")]
+pub async fn unfinished(
+    space: &Space,
+    of_sagas: bool,
+    max: usize,
+) -> Result<Vec<Unfinished>, StoreFault> {
+    crate::restored::unfinished_of(space, of_sagas.then_some(SAGAS), max).await
+}

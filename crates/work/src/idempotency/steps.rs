@@ -1,0 +1,87 @@
+//! Keeps a compensation from overtaking its step.
+//!
+//! Where the entry of a request is depends on the app that handles it, and on that app's settings. So the step of a saga also has a
+//! record at a place that only the saga determines. It lists the entries of the step, and says whether the step is undone.
+
+use super::{Decided, Entry, Keys, Known, Request};
+use bytes::Bytes;
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::{StoreFault, Tx};
+use std::time::Duration;
+
+/// Several steps of a saga can be given one key. A saga has no more steps than this.
+const ENTRIES_MAX: usize = 200;
+
+impl Keys {
+    /// Keeps the step with this record from being handled for `lifetime`. Returns `false` instead while it is being handled.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub fn close_step<'a>(
+        &'a self,
+        step: &'a Bytes,
+        lifetime: Duration,
+    ) -> BoxFuture<'a, Result<bool, StoreFault>> {
+        Box::pin(
+            self.transact(
+                move |tx| async move { self.undo(&tx, lifetime, Some(step), None).await },
+            ),
+        )
+    }
+
+    /// The entries of the step with this record that have a claim or an outcome.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn entries_of_step(&self, step: &Bytes) -> Result<Vec<Bytes>, StoreFault> {
+        let mut found = Vec::new();
+        for key in self.stored(step).await?.unwrap_or_default().entries {
+            if self.stored(&key).await?.is_some() {
+                found.push(key);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Lists `request` in the record of its step, if it has one. Returns `false` if the step is undone.
+    pub(super) async fn join_step(&self, tx: &Tx, request: &Request) -> Decided<bool> {
+        let Some(step) = &self.details.step else { return Ok(true) };
+        let mut record = self.read(tx, step).await?.unwrap_or_default();
+        if record.is_undone {
+            return Ok(false);
+        }
+        if !record.entries.contains(&request.key) && record.entries.len() < ENTRIES_MAX {
+            record.entries.push(request.key.clone());
+        }
+        // It outlasts the claim, which has a second lease when it is suspected.
+        tx.write(self.put(request.lifetime + 2 * self.lease, step, &record));
+        Ok(true)
+    }
+
+    /// Marks a step, its entries and one more `entry` as undone. Returns `false` instead while one of them is being handled.
+    pub(super) async fn undo(
+        &self,
+        tx: &Tx,
+        lifetime: Duration,
+        step: Option<&Bytes>,
+        entry: Option<&Bytes>,
+    ) -> Decided<bool> {
+        let mut entries = match step {
+            Some(step) => self.read(tx, step).await?.unwrap_or_default().entries,
+            None => Vec::new(),
+        };
+        entries.extend(entry.filter(|it| !entries.contains(it)).cloned());
+        let mut undone = Vec::from_iter(step);
+        for key in &entries {
+            match self.inspect(tx, lifetime, key).await?.map(|it| it.state(self.space.now())) {
+                Some(Known::UnderWay) => return Ok(false),
+                Some(Known::Answered(_)) => {}
+                _ => undone.push(key),
+            }
+        }
+        for key in undone {
+            tx.write(self.put(lifetime, key, &Entry { is_undone: true, ..Entry::default() }));
+        }
+        Ok(true)
+    }
+}

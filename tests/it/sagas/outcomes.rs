@@ -1,0 +1,94 @@
+//! Steps whose outcome is late, unknown or a refusal.
+
+use super::{accepted, becomes, document, has_problem, shop, start};
+use anyhow::Result;
+use outrigger_tests::{App, Reply, Start, eventually};
+use serde_json::json;
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+#[test]
+fn a_compensation_waits_for_its_step_wherever_it_goes() -> Result<()> {
+    let is_charged = AtomicBool::new(false);
+    let app = App::start(move |it| match &*it.path {
+        "/charge" => {
+            std::thread::sleep(Duration::from_secs(4));
+            is_charged.store(true, Ordering::SeqCst);
+            Reply::status(200)
+        }
+        "/refund" if is_charged.load(Ordering::SeqCst) => Reply::status(200),
+        _ => Reply::status(404),
+    })?;
+    let steps = "
+  steps:
+    - name: charge
+      call: {app: pay, path: /charge, method: GET, headers: {x-user: ann}}
+      timeout: 2s
+      compensate: {call: {app: shop, path: /refund}}";
+    let node = shop(&app, steps).ready()?;
+    let keys = "apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: pay}\nspec: {idempotency: {paths: [/other], scopeHeaders: [x-user]}}";
+    let keys = node.home.write("keys.yaml", keys)?;
+    let _pay = Start::sidecar("pay")
+        .app_port(app.port)
+        .flag("--config", &keys.to_string_lossy())
+        .data(&node.data)
+        .ready()?;
+    start(&node, "a", "")?;
+    becomes(&node, "a", "FAILED");
+    assert_eq!(["/charge", "/refund"].map(|it| app.bodies(it).len()), [1, 1]);
+    Ok(())
+}
+
+#[test]
+fn an_interrupted_pivot_gets_a_new_key_only_by_an_order_and_after_a_last_question() -> Result<()> {
+    let is_stored = Arc::new(AtomicBool::new(false));
+    let has_response = Arc::clone(&is_stored);
+    // It plays the runtime of the callee.
+    let app = App::start(move |it| match it.header("idempotency-key") {
+        Some(key) if key.ends_with(":charge") && !has_response.load(Ordering::SeqCst) => {
+            Reply::status(500)
+                .with("outrigger-idempotency", "interrupted")
+                .body("ERR_IDEMPOTENCY_INTERRUPTED")
+        }
+        Some(_) => Reply::status(200),
+        None => Reply::status(404),
+    })?;
+    let saga = document(
+        "Saga",
+        "order",
+        "\n  steps: [{name: charge, pivot: true, call: {app: shop, path: /charge}}]",
+    );
+    let node = Start::sidecar("shop").app_port(app.port).resource("order.yaml", &saga).ready()?;
+    for (id, is_found, is_ordered, keys) in
+        [("late", true, false, 1), ("asked", true, true, 1), ("lost", false, true, 2)]
+    {
+        is_stored.store(false, Ordering::SeqCst);
+        start(&node, id, "")?;
+        eventually("the doubt", || {
+            node.get(&format!("/v1.0/workflows/dapr/{id}")).ok()?.text().find("INTERRUPTED")
+        });
+        eventually("the problem", || has_problem(&node, "saga-needs-operator"));
+        is_stored.store(is_found, Ordering::SeqCst);
+        if is_ordered {
+            accepted(&node, &format!("/v1.0-alpha1/sagas/{id}/retry"), &json!({}))?;
+        }
+        becomes(&node, id, "COMPLETED");
+        let own = app
+            .seen()
+            .into_iter()
+            .filter(|it| it.header("outrigger-saga-id") == Some(&format!("shop/{id}")));
+        assert_eq!(
+            BTreeSet::from_iter(own.map(|it| it.header("idempotency-key").map(str::to_owned)))
+                .len(),
+            keys,
+            "{id}"
+        );
+    }
+    Ok(())
+}
