@@ -48,5 +48,6 @@ mod sockets;
 mod storage;
 mod streams;
 mod torture;
+mod whole;
 mod wire_fuzz;
 mod workflows;

@@ -58,6 +58,11 @@ const PARTS: &[Part] = &[
         about: "the store crashed at every step, with planted bugs",
         run: recovery,
     },
+    Part {
+        name: "whole",
+        about: "100 seeds of orders through the whole product, and planted bugs",
+        run: whole,
+    },
     Part { name: "seeds", about: "1,000 seeds of each simulation", run: seeds },
 ];
 
@@ -169,6 +174,13 @@ fn release() -> Result<Tally> {
         sum.add(tally::run(&mut with_binary(program, &binary)?)?);
     }
     Ok(sum)
+}
+
+fn whole() -> Result<Tally> {
+    let (binary, programs) = release_and_tests()?;
+    let program = programs.iter().find(|program| program.name == "it");
+    let mut command = with_binary(program.context("no test program `it`")?, &binary)?;
+    tally::run(command.args(["--ignored", "--test-threads=1", "whole::"]))
 }
 
 fn failover() -> Result<Tally> {
