@@ -3,7 +3,12 @@
 use crate::state_reloads::{published, redis_component, transact};
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
-    Folder, Node, Start, components::component, orders::outrigger, servers::Redis, wait,
+    App, Folder, Node, Start,
+    cluster::{self, Member},
+    components::component,
+    orders::outrigger,
+    servers::Redis,
+    wait,
 };
 use serde_json::json;
 
@@ -256,5 +261,38 @@ fn a_held_store_leaves_the_outbox_of_an_external_store_alone() -> Result<()> {
     ensure!(published(&system.broker).is_empty());
     outrigger(&format!("restored release --take-over --data-dir {root}/new"), &[])?;
     system.until_published();
+    Ok(())
+}
+
+#[test]
+fn a_runtime_of_another_host_remembers_a_hold_while_the_store_is_down() -> Result<()> {
+    let system = System::new()?;
+    let holder = Member::new()?;
+    let folder = Folder::new("drill")?;
+    let root = folder.path().display();
+    Start::sidecar("old").data(&folder.join("old")).ready()?.stop()?;
+    outrigger(&format!("backup {root}/backup --data-dir {root}/old"), &[])?;
+    holder.command(&["restore", &format!("{root}/backup"), "--hold"])?;
+    let with_secret =
+        |start: Start| start.environment("OUTRIGGER_CLUSTER_SECRET", cluster::SECRET).ready();
+    let mut store = with_secret(holder.place(Start::sidecar("node")))?;
+    let app = App::subscriber("bus", &["saved"])?;
+    let join = || {
+        with_secret(
+            system
+                .start("")
+                .app_port(app.port)
+                .flag("--store", &format!("outrigger://{}", holder.address)),
+        )
+    };
+    join()?.stop()?;
+    store.stop()?;
+    let alone = join()?;
+    ensure!(alone.post("/v1.0/publish/bus/saved", &json!(1))?.status == 204);
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    ensure!(app.bodies("/on/saved").is_empty());
+    let _store = with_secret(holder.place(Start::sidecar("node")))?;
+    holder.command(&["restored", "release", "--take-over"])?;
+    assert_eq!(app.wait_for("/on/saved", 1).len(), 1);
     Ok(())
 }

@@ -249,9 +249,12 @@ impl Engines {
         tracing::info!("the wait as a standby is over");
     }
 
-    /// The runtime's folder, wherever the data is; `None` if the data is in memory.
+    /// A folder that outlasts this process, wherever the data is; `None` if the data is in memory.
     pub(super) fn own_folder(&self) -> Option<&Path> {
-        self.folder.as_deref()
+        match &self.location {
+            DataLocation::Host(host) => Some(&host.folder),
+            _ => self.folder.as_deref(),
+        }
     }
 
     /// The folder whose sockets give access to the data; `None` if the data is in memory or on another host.
