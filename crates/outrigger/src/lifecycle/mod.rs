@@ -365,8 +365,9 @@ fn announce(
         since: world.wall().0 / 1000,
         command: options.line.clone(),
         run_file: launch.run_file.clone(),
+        // Commands read it in other working directories.
         data_dir: match &launch.node.data {
-            DataLocation::Folder(folder) => Some(folder.clone()),
+            DataLocation::Folder(folder) => std::path::absolute(folder).ok(),
             DataLocation::Memory | DataLocation::Host(_) | DataLocation::Database(_) => None,
         },
         apps: apps.collect(),
