@@ -283,7 +283,7 @@ fn a_retry_in_another_spelling_and_one_of_an_actor_are_replayed() -> Result<()> 
         _ => Reply::json(&json!("done")),
     })?;
     let data = Folder::new("keys")?;
-    let _host = pay(&app, &data).ready()?;
+    let host = pay(&app, &data).ready()?;
     let caller = Start::sidecar("web").components().data(data.path()).ready()?;
     for (path, handler) in
         [(CHARGE, "/charge"), ("/v1.0/actors/Cart/7/method/add", "/actors/Cart/7/method/add")]
@@ -299,6 +299,8 @@ fn a_retry_in_another_spelling_and_one_of_an_actor_are_replayed() -> Result<()> 
             "ERR_IDEMPOTENCY_MISMATCH"
         );
         assert_eq!(app.bodies(handler).len(), 1);
+        keyed(&host, path, "k", br#"{"a":20,"b":1}"#)?;
+        assert_eq!(app.bodies(handler).len(), 2, "another caller has keys of its own");
     }
     Ok(())
 }

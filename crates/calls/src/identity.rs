@@ -3,7 +3,7 @@
 //! Sagas write it. The caller's runtime chooses a version by it, and the callee's runtime checks keys and counts outcomes by it.
 
 use crate::{WorkKind, marks};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use outrigger_kernel::Wall;
 use outrigger_resilience::{header, rollout::Split, sticky_key};
 use std::sync::{
@@ -64,7 +64,9 @@ impl<'a> RequestIdentity<'a> {
         self.number(FIRST_SENT).map(Wall)
     }
 
-    pub(crate) fn is_retry(self) -> bool {
+    /// Whether it is not the first attempt.
+    #[must_use]
+    pub fn is_retry(self) -> bool {
         self.attempt() > 1
     }
 
@@ -93,6 +95,12 @@ impl<'a> RequestIdentity<'a> {
     fn number(self, name: &str) -> Option<u64> {
         self.0.get(name)?.to_str().ok()?.parse().ok()
     }
+}
+
+/// Whether a status may mean that this version of the app lacks the route, and not that the app refuses the request.
+#[must_use]
+pub fn lacks_route(status: StatusCode) -> bool {
+    matches!(status, StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED)
 }
 
 /// Makes a call a second attempt, which is for the old version.

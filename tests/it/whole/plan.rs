@@ -85,6 +85,8 @@ pub(super) struct Plan {
     pub(super) actors: &'static str,
     pub(super) appends_by_version: bool,
     pub(super) steps: &'static str,
+    /// What a bad version responds with.
+    pub(super) bad_status: u16,
     pub(super) disturbances: Vec<Disturbance>,
     pub(super) planted: Option<Planted>,
 }
@@ -141,6 +143,7 @@ impl Plan {
                 .pick(&[r#""actorIdleTimeout": "1s""#, r#""reentrancy": {"enabled": true}"#]),
             appends_by_version: dice.pick(&[false, true]),
             steps: dice.pick(&["25%:3s", "50%:2s", "80%:10m"]),
+            bad_status: dice.pick(&[500, 503, 401, 404, 429]),
             disturbances,
             planted: None,
         }

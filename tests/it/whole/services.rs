@@ -61,7 +61,7 @@ impl Service {
         App::start(move |request| {
             let result = match (app, &*request.path) {
                 ("shop", _) => self.shop(request),
-                (_, "/charge" | "/refund") if !is_good => Ok(Reply::status(500)),
+                (_, "/charge" | "/refund") if !is_good => Ok(Reply::status(self.plan.bad_status)),
                 (_, "/charge") => self.charge(request),
                 (_, "/refund") => self.refund(request),
                 _ => Ok(Reply::status(404)),

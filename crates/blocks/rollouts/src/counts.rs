@@ -59,7 +59,7 @@ impl Kind {
     }
 }
 
-fn bucket(took: Duration) -> usize {
+pub(crate) fn bucket(took: Duration) -> usize {
     ((took.as_secs_f64() * 1_000.0).log2() * PER_DOUBLING as f64).ceil().clamp(0.0, BUCKET_MAX)
         as usize
 }
@@ -162,6 +162,15 @@ impl Counts {
             failed: all().map(|it| it.failed).sum(),
             ..Outcomes::default()
         }
+    }
+
+    /// Takes saga steps and actor turns for calls, and forgets the other kinds but events.
+    pub(crate) fn keep_calls_and_events(&mut self) {
+        for kind in [WorkKind::SagaSteps, WorkKind::Actors] {
+            let outcomes = self.of_work(kind);
+            self.calls.add(&outcomes);
+        }
+        self.others.clear();
     }
 
     /// Forgets the outcomes of one kind.

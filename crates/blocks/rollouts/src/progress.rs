@@ -114,6 +114,12 @@ impl Judge<'_> {
             return None;
         } else if is_baking && self.lacks_worker() && self.age() >= UNREADY_MAX {
             return Some("it has no worker for the workflows that the old version runs".to_owned());
+        } else if let Some(it) = self.trials.iter().find(|it| it.has_hung_for(rollout.overtime())) {
+            return Some(format!(
+                "one of its {} has not ended after {} s",
+                it.name,
+                rollout.overtime().as_secs()
+            ));
         }
         let mut side_by_side = self.trials.iter().filter(|it| it.kind.is_drawn() && !is_baking);
         side_by_side

@@ -34,6 +34,7 @@ fn reports(round: u64, ready_ms: u64) -> [Report; 2] {
         round,
         version: version.to_owned(),
         ready_ms,
+        has_worker: Some(false),
         ..Report::default()
     })
 }
@@ -129,6 +130,10 @@ fn a_version_that_hangs_has_died_or_fails_alone_does_not_win() {
     assert_eq!(verdict(open(1), [MINUTE; 2]).unwrap().0, Phase::Done);
     assert!(verdict(open(20), [MINUTE; 2]).unwrap().1.contains("had not ended after 5 s"));
     assert_eq!(verdict(|it| it.record_open(Duration::from_secs(20)), [MINUTE; 2]), None);
+    assert_eq!(
+        verdict(|it| it.record_open(Duration::from_secs(300)), [MINUTE; 2]).unwrap().0,
+        Phase::RolledBack
+    );
     assert_eq!(verdict(|_| (), [MINUTE, MINUTE - 1_000]), None);
     assert_eq!(verdict(|_| (), [0, MINUTE]).unwrap().0, Phase::Done);
     assert_eq!(verdict(|it| it.failed = 200, [0, MINUTE]).unwrap().0, Phase::RolledBack);

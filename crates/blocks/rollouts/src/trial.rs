@@ -2,7 +2,7 @@
 
 use crate::{
     comparison::{Comparison, compare},
-    counts::Kind,
+    counts::{Kind, bucket, sum_from},
     seen::Seen,
     tables::{Counts, Outcomes, Rollout},
 };
@@ -114,6 +114,11 @@ impl Trial {
 
     pub(crate) fn hangs(&self) -> bool {
         compare(&self.new_now, &self.old_ever).iter().any(Comparison::hangs_alone)
+    }
+
+    /// Whether work has hung for so long. One recurring job that hangs gives no second outcome, so no test would ever decide.
+    pub(crate) fn has_hung_for(&self, time: Duration) -> bool {
+        self.hangs() && sum_from(&self.new_now.open, bucket(time) + 1) > 0
     }
 
     /// Whether more outcomes are needed, and a [`FEW`] can be expected `within` that time. The round has begun at `since`.

@@ -1,16 +1,13 @@
-//! The attempts at one action: whether it is done, is tried again, has failed, or needs an operator.
+//! The attempts at one action: the first one, how each has ended, and what they add up to.
 
 use crate::{
     facts::{End, Try, parsed},
     interrupted::Interruption,
-    task::{Failure, FailureKind, PAYLOAD_BYTES_MAX, PENDING_FOR, Task, Work, asked_pause},
+    retries::LastAttempt,
+    task::{Failure, FailureKind, PAYLOAD_BYTES_MAX, PENDING_FOR, Task, Work},
     walk::{Progress, Walk, in_micros},
 };
-use outrigger_calls::identity;
-use outrigger_proto::workflows::{
-    ScheduleTaskAction, TimerOriginActivityRetry, create_timer_action::Origin,
-    workflow_action::WorkflowActionType,
-};
+use outrigger_proto::workflows::{ScheduleTaskAction, workflow_action::WorkflowActionType};
 use outrigger_resources::{
     json::Json,
     saga::{Action, Retries, Target, Template},
@@ -19,9 +16,6 @@ use outrigger_work::{Pauses, planted::Bug};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3_600);
-/// The default number of attempts, for an action that can be given up and for one that cannot.
-const ATTEMPTS: u32 = 5;
-const REQUIRED_ATTEMPTS: u32 = 20;
 /// The default first and longest pause after a failure.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 /// The shortest pause while the target is away.
@@ -59,51 +53,13 @@ pub(crate) struct Act<'a> {
 
 impl Act<'_> {
     /// Whether it can no longer be given up.
-    fn is_required(&self, tally: &Tally) -> bool {
+    pub(crate) fn is_required(&self, tally: &Tally) -> bool {
         self.mode == Mode::Required || self.mode == Mode::Pivot && tally.is_open
     }
 
-    fn retries(&self) -> Retries {
+    pub(crate) fn retries(&self) -> Retries {
         self.action.map(|it| it.retry).unwrap_or_default()
     }
-}
-
-/// The last attempt at an action, which has failed.
-struct LastAttempt<'a> {
-    attempt: &'a Try,
-    /// The number of all attempts.
-    count: usize,
-    /// The position and the time of its end.
-    position: usize,
-    at_us: u64,
-    failure: Failure,
-}
-
-impl LastAttempt<'_> {
-    /// Whether no further attempt is made unasked.
-    fn is_final(&self, act: &Act<'_>, tally: &Tally) -> bool {
-        let by_default = if act.is_required(tally) { REQUIRED_ATTEMPTS } else { ATTEMPTS };
-        matches!(self.failure.0, FailureKind::Unknown | FailureKind::Invalid)
-            || tally.failures >= act.retries().attempts.unwrap_or(by_default)
-    }
-
-    fn pause_us(&self, act: &Act<'_>, tally: &Tally) -> u64 {
-        tally
-            .pause_us(&act.retries(), act.action.is_none(), self.at_us)
-            .max(in_micros(asked_pause(&self.failure.1)))
-    }
-
-    /// A key whose response is settled would get that response again.
-    fn next_key(&self) -> NextKey {
-        let is_settled = matches!(self.failure.0, FailureKind::Refused | FailureKind::Unknown);
-        if is_settled || Bug::ChangeSagaKeys.is_planted() { NextKey::New } else { NextKey::Same }
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum NextKey {
-    Same,
-    New,
 }
 
 /// What the attempts so far add up to.
@@ -116,10 +72,10 @@ pub(crate) struct Tally {
     /// Whether one may have had an effect, and no refusal has followed.
     is_open: bool,
     /// The failures that count, since an operator last had it retried.
-    failures: u32,
+    pub(crate) failures: u32,
     /// Since when the failures have been such as do not count.
     away_since_us: Option<u64>,
-    interruption: Option<Interruption>,
+    pub(crate) interruption: Option<Interruption>,
 }
 
 impl Tally {
@@ -131,7 +87,7 @@ impl Tally {
         self.away_since_us = self.away_since_us.or(Some(at_us)).filter(|_| !kind.counts());
     }
 
-    fn pause_us(&self, retry: &Retries, is_lock: bool, at_us: u64) -> u64 {
+    pub(crate) fn pause_us(&self, retry: &Retries, is_lock: bool, at_us: u64) -> u64 {
         if let Some(since_us) = self.away_since_us {
             let away_us = at_us.saturating_sub(since_us);
             // An attempt at a lock waits for the keys by itself, and they may be free during a pause.
@@ -240,7 +196,7 @@ impl Walk<'_> {
     }
 
     /// When the time for all attempts is over. The wait for a lock begins when a key is found pending, so an outage does not use it up.
-    fn due_us(&self, act: &Act<'_>, tries: &[Try], timeout_us: u64) -> u64 {
+    pub(crate) fn due_us(&self, act: &Act<'_>, tries: &[Try], timeout_us: u64) -> u64 {
         let first_us = tries.first().map_or(self.facts.now_us, |it| it.at_us);
         // A saga that compensates stays timed out, whichever release has decided that.
         if act.action.is_some() || self.facts.first_undo.is_some() {
@@ -277,7 +233,7 @@ impl Walk<'_> {
         self.schedule(act.name, format!("{}:{}", self.facts.run, act.name), text)
     }
 
-    fn schedule(&mut self, name: &str, key: String, task: String) -> Progress {
+    pub(crate) fn schedule(&mut self, name: &str, key: String, task: String) -> Progress {
         self.wanted.push(WorkflowActionType::ScheduleTask(ScheduleTaskAction {
             name: name.to_owned(),
             input: Some(task),
@@ -332,128 +288,6 @@ impl Walk<'_> {
         }
         let result = Err(Failure(FailureKind::Failed, "no reply has come in time".to_owned()));
         Some(End { position: self.fired(&timer)?, at_us, result })
-    }
-
-    /// What follows the failure of an action that can be given up until `due_us`.
-    fn retry_or_fail(
-        &mut self,
-        act: &Act<'_>,
-        last: &LastAttempt<'_>,
-        tally: &Tally,
-        due_us: u64,
-    ) -> Progress {
-        let Failure(kind, why) = &last.failure;
-        if *kind == FailureKind::Refused {
-            self.refuse(last.position, format!("the step {} was refused: {why}", act.name))
-        } else if last.is_final(act, tally) {
-            self.fail(last.position, format!("the step {} failed: {why}", act.name))
-        } else if let Some(failed) =
-            self.cancelled().or_else(|| self.timed_out(act.name, due_us, why))
-        {
-            failed
-        } else {
-            let pause_us = last.pause_us(act, tally).min(due_us.saturating_sub(last.at_us));
-            self.retry_after(act, last, tally, last.next_key(), pause_us)
-        }
-    }
-
-    /// What follows the failure of one that cannot.
-    fn insist(&mut self, act: &Act<'_>, last: &LastAttempt<'_>, tally: &mut Tally) -> Progress {
-        let facts = self.facts;
-        let why = &last.failure.1;
-        let (seen_from, verdict) = match &tally.interruption {
-            Some(it) => (it.position, it.verdict(facts, act.name, last.count)),
-            None => (last.attempt.position, facts.verdict(act.name, last.count)),
-        };
-        let skip = facts.commands(act.name).find(|(word, at)| *word == "skip" && *at > seen_from);
-        // A retry that has been followed by an attempt is no longer ahead of a skip.
-        let is_spent = |(word, at): &(&str, usize)| *word == "retry" && *at < last.attempt.position;
-        let order = skip.into_iter().chain(verdict).min_by_key(|order| (is_spent(order), order.1));
-        match (order, &tally.interruption) {
-            (Some(("skip", at)), _) => {
-                tally.is_skipped = true;
-                self.done(act.name, at, Json::NULL)
-            }
-            (Some(("fail", at)), _) => self.fail(
-                at,
-                format!("the step {} was given up by an operator after: {why}", act.name),
-            ),
-            (Some(_), None) => self.retry(act, last, tally, last.next_key()),
-            // The response may have been stored since the last question.
-            (Some(retry), Some(_)) if !is_spent(&retry) => {
-                self.retry(act, last, tally, NextKey::Same)
-            }
-            (Some(_), Some(_)) if last.failure.is_interruption() => {
-                self.retry(act, last, tally, NextKey::New)
-            }
-            (None, Some(it)) => {
-                self.note(act.name, &it.why, it.at_us, true);
-                it.pause_us(last.at_us).map_or(Progress::Waiting, |pause_us| {
-                    self.retry_after(act, last, tally, NextKey::Same, pause_us)
-                })
-            }
-            _ if order.is_none() && last.is_final(act, tally) => {
-                self.note(act.name, why, last.at_us, true);
-                Progress::Waiting
-            }
-            _ => {
-                self.note(act.name, why, last.at_us, false);
-                self.retry_after(act, last, tally, last.next_key(), last.pause_us(act, tally))
-            }
-        }
-    }
-
-    fn retry_after(
-        &mut self,
-        act: &Act<'_>,
-        last: &LastAttempt<'_>,
-        tally: &Tally,
-        key: NextKey,
-        pause_us: u64,
-    ) -> Progress {
-        let timer = format!("{} ({})", act.name, last.count);
-        if self.fired(&timer).is_some() {
-            return self.retry(act, last, tally, key);
-        }
-        let origin = TimerOriginActivityRetry { task_execution_id: last.attempt.key.clone() };
-        self.timer(&timer, last.at_us + pause_us, Some(Origin::ActivityRetry(origin)));
-        Progress::Waiting
-    }
-
-    /// Schedules the task of the last attempt again. A call says which attempt it is, so that it leaves a failing canary.
-    fn retry(
-        &mut self,
-        act: &Act<'_>,
-        last: &LastAttempt<'_>,
-        tally: &Tally,
-        key: NextKey,
-    ) -> Progress {
-        let facts = self.facts;
-        let mut text = last.attempt.task.clone();
-        let tries = facts.tries.get(act.name).map_or(&[][..], Vec::as_slice);
-        if let Ok(mut task) = serde_json::from_str::<Task>(&text) {
-            let due_us =
-                self.due_us(act, tries, task.timeout_ms.saturating_mul(1_000)).min(act.limit_us);
-            task.until_ms = task.until_ms.and(Some(due_us.div_ceil(1_000)));
-            if let Work::Call { headers, .. } = &mut task.work {
-                // Attempts that have only waited are not numbered, or they would use up the turns of the old version.
-                headers
-                    .insert(identity::ATTEMPT.to_owned(), (tally.failures.max(1) + 1).to_string());
-                let first = tries.iter().find(|it| it.key == last.attempt.key);
-                if key == NextKey::New {
-                    headers.remove(identity::FIRST_SENT);
-                } else if let (Some(first), Some(_)) = (first, &tally.interruption) {
-                    headers
-                        .insert(identity::FIRST_SENT.to_owned(), (first.at_us / 1_000).to_string());
-                }
-            }
-            text = serde_json::to_string(&task).unwrap_or(text);
-        }
-        let key = match key {
-            NextKey::Same => last.attempt.key.clone(),
-            NextKey::New => format!("{}:{}:{}", facts.run, act.name, last.count + 1),
-        };
-        self.schedule(act.name, key, text)
     }
 }
 

@@ -34,6 +34,7 @@ pub const EXTENSION: Extension = Extension::new("sagas", "saga", WorkflowError::
 
 /// How many turns and how many attempts one process has in flight.
 const CONCURRENCY: [usize; 2] = [128, 4_096];
+const JUST_BEGUN: Duration = Duration::from_secs(2);
 
 /// The sagas of one app. Cheap to clone.
 #[derive(Clone)]
@@ -298,6 +299,14 @@ impl Sagas {
         Ok(())
     }
 
+    /// A `retry` lapses while an attempt runs. That goes unnoticed only if the attempt has just begun, and so is as good as the retry.
+    fn has_long_attempt(&self, facts: &Facts, step: &str) -> bool {
+        let last = facts.tries.get(step).and_then(|tries| tries.last());
+        last.is_some_and(|it| {
+            it.end.is_none() && self.world().wall().since(Wall(it.at_us / 1_000)) > JUST_BEGUN
+        })
+    }
+
     /// Gives an operator's order to the instance `id`. Returns the action that it is about; empty for the whole saga.
     ///
     /// # Errors
@@ -332,6 +341,9 @@ impl Sagas {
             _ if step.is_empty() => Err("it has no failing step that cannot be given up"),
             Order::Retry if !facts.tries.contains_key(&step) => {
                 Err("it waits for a signal: raise that, or skip the step")
+            }
+            Order::Retry if !needs_operator && self.has_long_attempt(&facts, &step) => {
+                Err("an attempt is in progress: wait for its outcome")
             }
             Order::Retry => Ok("retry"),
             Order::Skip => Ok("skip"),

@@ -74,9 +74,9 @@ impl Interruption {
         (self.number..=count).rev().find_map(|number| facts.verdict(name, number))
     }
 
-    /// The pause after a question that has ended at `at_us`; `None` if there is to be no other.
-    pub(crate) fn pause_us(&self, at_us: u64) -> Option<u64> {
-        let waited_us = at_us.saturating_sub(self.at_us);
+    /// The pause before the next question; `None` if it is too late for one.
+    pub(crate) fn pause_us(&self, now_us: u64) -> Option<u64> {
+        let waited_us = now_us.saturating_sub(self.at_us);
         (waited_us < ASKED_FOR_US).then_some((waited_us / PAUSE_DIVISOR).max(PAUSE_MIN_US))
     }
 }

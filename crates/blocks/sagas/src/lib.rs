@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `facts.rs` | what a history says, by the names of actions and timers |
 //! | `walk.rs` | a turn: forward through the steps, and backward after a failure; pure |
-//! | `attempts.rs` | the attempts at one action: repeated, given up, or handed to an operator; pure |
+//! | `attempts.rs`, `retries.rs` | the attempts at one action; whether it is retried, given up, or handed to an operator; pure |
 //! | `interrupted.rs` | asking for the response to an attempt that was interrupted; pure |
 //! | `task.rs` | what an attempt is given, and how it can fail |
 //! | `engine.rs`, `tables.rs` | the stored definitions, and the worker |
@@ -30,6 +30,7 @@ mod engine;
 mod facts;
 mod interrupted;
 mod restored;
+mod retries;
 mod tables;
 mod task;
 mod walk;

@@ -153,7 +153,11 @@ async fn waiting_parent(
 pub async fn rule(engine: &Workflows, id: &str, ruling: Ruling) -> Result<(), RulingError> {
     stopped(engine, id).await?;
     match ruling {
-        Ruling::Resume => Ok(engine.resume(id, None).await?),
+        Ruling::Resume => {
+            // The instance's owner does this too, unless it is of an earlier release.
+            withheld::release(&engine.0.space, &Keys::new(engine.app(), id)).await?;
+            Ok(engine.resume(id, None).await?)
+        }
         Ruling::Complete => Ok(engine.terminate(id, Some(COMPLETED.to_owned()), false).await?),
         Ruling::Undo => Err(RulingError::Refused(
             "only its own code can undo a workflow: resume or complete it, or use `outrigger workflow terminate`",

@@ -1,7 +1,10 @@
 //! The outcomes of the calls that reach an app, as its own runtime sees them.
 
 use super::{grpc::GRPC_STATUS, observed};
-use crate::{Body, CallError, WorkKind, identity::RequestIdentity};
+use crate::{
+    Body, CallError, WorkKind,
+    identity::{RequestIdentity, lacks_route},
+};
 use http::{HeaderMap, Response};
 use outrigger_kernel::{Mono, World};
 use std::{sync::Arc, time::Duration};
@@ -31,6 +34,7 @@ pub(crate) struct Watched {
     began: Mono,
     took: Option<Duration>,
     has_failed: bool,
+    kind: WorkKind,
 }
 
 /// Whether the gRPC status is one of unknown, deadline exceeded, unimplemented, internal, unavailable and data loss.
@@ -38,6 +42,18 @@ fn is_failure(headers: &HeaderMap) -> bool {
     headers
         .get(GRPC_STATUS)
         .is_some_and(|code| ["2", "4", "12", "13", "14", "15"].iter().any(|it| code == it))
+}
+
+/// Whether a response below 500 neither completes the step of a saga nor is the app's decision against it.
+fn stops_saga(response: &Response<Body>) -> bool {
+    // Permission denied, resource exhausted and unauthenticated.
+    let by_grpc = response
+        .headers()
+        .get(GRPC_STATUS)
+        .is_some_and(|code| ["7", "8", "16"].iter().any(|it| code == it));
+    by_grpc
+        || lacks_route(response.status())
+        || matches!(response.status().as_u16(), 300..=399 | 401 | 403 | 407 | 408 | 425 | 429)
 }
 
 impl Watched {
@@ -59,6 +75,7 @@ impl Watched {
             began: world.mono(),
             took: None,
             has_failed: false,
+            kind: identity.kind(),
         }))
     }
 
@@ -74,7 +91,9 @@ impl Watched {
             }
             Err(_) => self.has_failed = true,
             Ok(response)
-                if response.status().is_server_error() || is_failure(response.headers()) =>
+                if response.status().is_server_error()
+                    || is_failure(response.headers())
+                    || self.kind == WorkKind::SagaSteps && stops_saga(response) =>
             {
                 self.has_failed = true
             }

@@ -77,9 +77,13 @@ pub(super) fn is_checked(settings: &Idempotency, head: &Parts, content: Option<&
         return false;
     }
     // A compensation has to wait for its step, whatever the methods and paths of the two.
-    if has_key && (identity.is_compensation() || is_from_saga(head)) {
-        return true;
-    }
+    has_key && (identity.is_compensation() || is_from_saga(head))
+        || is_selected(settings, head, content)
+}
+
+/// Whether the settings cover the method and the path of a call.
+pub(super) fn is_selected(settings: &Idempotency, head: &Parts, content: Option<&Bytes>) -> bool {
+    let has_key = RequestIdentity::of(&head.headers).has_key();
     let (mut method, mut path) = (head.method.clone(), head.uri.path().to_owned());
     if path == ON_INVOKE {
         let Some(content) = content else { return true };

@@ -3,7 +3,7 @@
 //! The id names the entry of the key. So it differs between callers that choose the same key, and the commit can be refused if a
 //! handler has outlived its call and the call has been compensated or answered meanwhile.
 
-use super::{DIGEST_BYTES, entry_key, keys, refusal, store_fault};
+use super::{DIGEST_BYTES, entry_key, keys, refusal, store_fault, with_settings};
 use crate::{
     Host,
     errors::{Fault, catalogue},
@@ -14,7 +14,7 @@ use http::HeaderValue;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_work::idempotency::Receipt;
-use std::sync::OnceLock;
+use std::{sync::OnceLock, time::Duration};
 
 const PREFIX: &str = "outrigger-call-";
 
@@ -37,6 +37,12 @@ impl InboxCall {
     pub fn named_by(host: &Host, id: &str) -> Option<Self> {
         let decoded = URL_SAFE_NO_PAD.decode(id.strip_prefix(PREFIX)?).ok()?;
         Some(Self { entry: entry_key(&host.storage_name(), decoded.get(..DIGEST_BYTES)?) })
+    }
+
+    /// For how long the call can be retried, and its id must be remembered at least.
+    #[must_use]
+    pub fn lifetime(host: &Host) -> Duration {
+        with_settings(host, |it| it.lifetime).unwrap_or_default()
     }
 
     /// Runs `change` unless the call is over. If that is a commit in `space`, it finds a receipt in `slot` that checks this again.

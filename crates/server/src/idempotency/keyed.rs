@@ -2,7 +2,7 @@
 
 use super::{
     SagaStep,
-    calls::{is_checked, is_from_saga},
+    calls::{is_checked, is_from_saga, is_selected},
     digest, inbox, key_in, keys, meaning,
     owner::Owner,
     refusal, request,
@@ -18,7 +18,10 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{HeaderValue, header, request::Parts};
-use outrigger_calls::{body, identity::RequestIdentity};
+use outrigger_calls::{
+    body,
+    identity::{RequestIdentity, lacks_route},
+};
 use outrigger_kernel::BoxFuture;
 use outrigger_resilience::header::SUBJECT;
 use outrigger_resources::Idempotency;
@@ -37,10 +40,11 @@ pub struct KeyedCall<'a> {
     owner: Owner,
     accepted_encodings: Option<HeaderValue>,
     stores_server_errors: bool,
+    is_first_of_saga: bool,
 }
 
 impl<'a> KeyedCall<'a> {
-    /// A call that does not tell its caller, such as that of an actor. Each path has keys of its own. `None` if it is not checked.
+    /// The call of an actor. Each calling app has keys of its own for each path. `None` if it is not checked.
     ///
     /// # Errors
     /// If its key is invalid, or there is no store.
@@ -48,12 +52,20 @@ impl<'a> KeyedCall<'a> {
         if with_settings(host, |it| is_checked(it, head, Some(content))) != Some(true) {
             return Ok(None);
         }
-        Self::new(host, head, content, &[head.uri.path().as_bytes()], Details::default()).map(Some)
+        let [namespace, id] = caller_of(head);
+        Self::new(
+            host,
+            head,
+            content,
+            &[namespace, id, head.uri.path().as_bytes()],
+            Details::default(),
+        )
+        .map(Some)
     }
 
     /// A call from an app, each of which has keys of its own.
     pub(super) fn of_app(host: &'a Host, head: &Parts, content: &Bytes) -> Result<Self, Fault> {
-        let caller = [names::CALLER_NAMESPACE, names::CALLER_APP_ID].map(|name| value(head, name));
+        let caller = caller_of(head);
         let identity = RequestIdentity::of(&head.headers);
         let mut details = Details::default();
         details.first_sent = identity.first_sent();
@@ -63,13 +75,19 @@ impl<'a> KeyedCall<'a> {
                 let key = key_in(&head.headers, name).ok()??;
                 Some(SagaStep::new(&storage_name(&namespace, &id), identity.saga()?, key).0)
             };
-            if identity.is_compensation() {
-                details.undone_step = step(names::COMPENSATES);
-            } else {
-                details.step = step(names::IDEMPOTENCY_KEY);
-            }
+            details.undone_step = step(names::COMPENSATES);
+            // A document can give a compensation the key of its step.
+            details.step =
+                step(names::IDEMPOTENCY_KEY).filter(|it| Some(it) != details.undone_step.as_ref());
         }
-        Self::new(host, head, content, &caller, details)
+        let mut call = Self::new(host, head, content, &caller, details)?;
+        // The settings have not asked for this check, which is only there for the step's compensation to wait for.
+        let is_exempt =
+            with_settings(host, |it| is_selected(it, head, Some(content))) == Some(false);
+        call.request.repeats_interrupted |=
+            is_exempt && !identity.is_compensation() && identity.first_sent().is_none();
+        call.is_first_of_saga = is_from_saga(head) && !identity.is_retry();
+        Ok(call)
     }
 
     fn new(
@@ -105,6 +123,7 @@ impl<'a> KeyedCall<'a> {
             owner: Owner::of(head, &settings),
             accepted_encodings: head.headers.get(header::ACCEPT_ENCODING).cloned(),
             stores_server_errors: settings.stores_server_errors,
+            is_first_of_saga: false,
         })
     }
 
@@ -130,6 +149,10 @@ impl<'a> KeyedCall<'a> {
     ) -> Result<Result<Reply, E>, Fault> {
         let handling = async {
             match sending.await {
+                // During a rollout, the saga asks the other version too.
+                Ok(reply) if self.is_first_of_saga && lacks_route(reply.status()) => {
+                    (Ending::NotDone, Ok(reply))
+                }
                 Ok(reply) => {
                     let (ending, reply) =
                         response::keep(reply, &self.owner, self.stores_server_errors).await;
@@ -173,6 +196,10 @@ impl fmt::Debug for KeyedCall<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("KeyedCall")
     }
+}
+
+fn caller_of(head: &Parts) -> [&[u8]; 2] {
+    [names::CALLER_NAMESPACE, names::CALLER_APP_ID].map(|name| value(head, name))
 }
 
 fn value<'a>(head: &'a Parts, name: &str) -> &'a [u8] {

@@ -29,18 +29,12 @@ impl Keys {
         )
     }
 
-    /// The entries of the step with this record that have a claim or an outcome.
+    /// The entries that the step with this record has ever claimed. Even one that is free again may have had an effect.
     ///
     /// # Errors
     /// When the store cannot be read.
     pub async fn entries_of_step(&self, step: &Bytes) -> Result<Vec<Bytes>, StoreFault> {
-        let mut found = Vec::new();
-        for key in self.stored(step).await?.unwrap_or_default().entries {
-            if self.stored(&key).await?.is_some() {
-                found.push(key);
-            }
-        }
-        Ok(found)
+        Ok(self.stored(step).await?.unwrap_or_default().entries)
     }
 
     /// Lists `request` in the record of its step, if it has one. Returns `false` if the step is undone.

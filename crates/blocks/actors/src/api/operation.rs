@@ -159,7 +159,7 @@ pub(super) async fn call(
         .filter(|it| it.len() <= NAME_BYTES_MAX)
         .unwrap_or_default()
         .to_owned();
-    trace.write(&mut sent.headers, host.telemetry.exports());
+    add_headers(host, trace, &mut sent.headers);
     let patience =
         sent.deadline.map_or(host.settings.request_timeout, |it| it.remaining(world.mono()));
     let deadline = sent.deadline.or((host.settings.call_timeout < Duration::MAX)
@@ -209,6 +209,20 @@ pub(super) async fn call(
         }
     };
     result.map_err(|error| of_call(error, sent.is_http))
+}
+
+/// Adds the trace, and to a call with a key its caller, since each app has keys of its own.
+fn add_headers(host: &Host, trace: &Trace, headers: &mut HeaderMap) {
+    trace.write(headers, host.telemetry.exports());
+    if headers.contains_key(names::IDEMPOTENCY_KEY) {
+        let namespace = if host.namespace.is_empty() { "default" } else { &host.namespace };
+        for (name, value) in
+            [(names::CALLER_NAMESPACE, namespace), (names::CALLER_APP_ID, &host.app_id)]
+        {
+            headers
+                .insert(name, HeaderValue::from_str(value).unwrap_or(HeaderValue::from_static("")));
+        }
+    }
 }
 
 pub(super) fn result_too_large(host: &Host) -> ActorError {

@@ -126,7 +126,9 @@ fn shown((namespace, id): &App, rollout: &Rollout, seen: &Seen, now: Wall) -> Ro
     };
     let step =
         |it: &Step| format!("{}%:{}", it.percent, it.duration_ms.map_or("manual".to_owned(), time));
-    let has_had = |kind| [&seen.new, &seen.old].iter().any(|it| it.counts.of_work(kind).count > 0);
+    let has_had = |kind| {
+        [&seen.new, &seen.old].iter().any(|it| it.counts.of_work(kind) != Default::default())
+    };
     let outcomes = [("new", &seen.new), ("old", &seen.old)]
         .into_iter()
         .filter(|_| rollout.is_running())

@@ -43,18 +43,48 @@ impl Call<'_> {
         app: &str,
         given: &BTreeMap<String, String>,
     ) -> Result<Json, Failure> {
-        let mut headers =
+        let headers =
             request_headers(&self.host.app_id, given, self.attempt, !self.content.is_null())?;
         let app = &self.current_app(app, &headers).await?;
         let reply = self.send(app, &headers).await?;
         let waits = may_get_response(&reply) && !headers.contains_key(identity::FIRST_SENT);
-        let result = outcome(app, self.attempt, reply).await;
-        if !waits {
-            return result;
+        let may_be_canary = identity::lacks_route(reply.status())
+            && !headers.contains_key(identity::ATTEMPT)
+            && self.is_rolled_out(app);
+        match outcome(app, self.attempt, reply).await {
+            // The retry goes to the old version, whose refusal then counts.
+            Err(Failure(Kind::Refused, why)) if may_be_canary => {
+                Err(Failure(Kind::Unavailable, why))
+            }
+            result if waits => self.await_response(app, headers).await.unwrap_or(result),
+            result => result,
         }
+    }
+
+    fn is_rolled_out(&self, app: &str) -> bool {
+        let (id, namespace) = self.id_and_namespace(app);
+        self.host
+            .directory
+            .split(&format!("{id}.{namespace}"))
+            .is_some_and(|it| it.new.is_some() || !it.losers.is_empty())
+    }
+
+    fn id_and_namespace<'n>(&'n self, app: &'n str) -> (&'n str, &'n str) {
+        let own = &*self.host.namespace;
+        app.split_once('.').unwrap_or((app, if own.is_empty() { "default" } else { own }))
+    }
+
+    /// Asks again before an interruption enters the history, where it fails a step that can be given up. `None` if nothing is learnt.
+    async fn await_response(
+        &self,
+        app: &str,
+        mut headers: HeaderMap,
+    ) -> Option<Result<Json, Failure>> {
         let world = &*self.host.world;
-        // These only ask. With the earliest time, none is taken for a new request.
-        headers.insert(identity::FIRST_SENT, 0.into());
+        // A task that has an end tells when it has begun. With the time 0, no question is taken for a new request.
+        let task = self.attempt.task;
+        let first_sent = task.until_ms.map_or(0, |until| until.saturating_sub(task.timeout_ms));
+        headers.insert(identity::FIRST_SENT, first_sent.into());
         let until = Deadline::after(world, RESPONSE_AWAITED_FOR).earliest(self.attempt.deadline);
         while until.remaining(world.mono()) > 2 * ASKED_EVERY {
             world.sleep(ASKED_EVERY).await;
@@ -64,17 +94,17 @@ impl Call<'_> {
                 Err(failure) => Err(failure),
             };
             if !matches!(later, Err(Failure(Kind::Unavailable | Kind::Denied, _))) {
-                return later;
+                return Some(later);
             }
         }
-        result
+        None
     }
 
     /// What `app` is called now. Keys belong to an app, so a step that has reached it under its former name stays with that.
     async fn current_app(&self, app: &str, headers: &HeaderMap) -> Result<String, Failure> {
         let host = self.host;
         let Some(new) = renames::app(host, app) else { return Ok(app.to_owned()) };
-        let (id, namespace) = app.split_once('.').unwrap_or((app, &host.namespace));
+        let (id, namespace) = self.id_and_namespace(app);
         let key = key_in(headers, names::IDEMPOTENCY_KEY).ok().flatten().unwrap_or_default();
         let has_reached =
             step(host, self.attempt, key).has_reached(host, &storage_name(namespace, id)).await;

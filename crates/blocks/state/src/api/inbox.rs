@@ -20,7 +20,7 @@ use outrigger_server::{
 use std::collections::BTreeMap;
 
 /// How long an id is kept by default, in seconds: a week, as long as a topic without groups keeps its events.
-const DEFAULT_TTL: &str = "604800";
+const DEFAULT_TTL: u64 = 604_800;
 /// What the key of an id begins with, and its value.
 pub(super) const PREFIX: &str = StoredKey::INBOX;
 const MARKER: &[u8] = b"true";
@@ -80,12 +80,15 @@ impl StateStore<'_> {
         sibling: Option<&str>,
         metadata: &BTreeMap<String, String>,
     ) -> Result<(String, Change), Fault> {
-        let (key, ttl) =
-            (format!("{PREFIX}{id}"), entry(metadata, names::INBOX_TTL).unwrap_or(DEFAULT_TTL));
+        let key = format!("{PREFIX}{id}");
+        let of_call = InboxCall::named_by(self.host, id)
+            .map_or(0, |_| InboxCall::lifetime(self.host).as_secs());
+        let ttl = entry(metadata, names::INBOX_TTL)
+            .map_or_else(|| DEFAULT_TTL.max(of_call).to_string(), str::to_owned);
         // A store may place a key by its metadata, and the marker is read with the transaction's.
         let mut own = metadata.clone();
         own.retain(|name, _| !name.eq_ignore_ascii_case(names::TTL_IN_SECONDS));
-        own.insert(names::TTL_IN_SECONDS.to_owned(), ttl.to_owned());
+        own.insert(names::TTL_IN_SECONDS.to_owned(), ttl);
         let write_options = WriteOptions {
             etag: None,
             consistency: Consistency::Unspecified,

@@ -178,7 +178,8 @@ impl Runner {
             let mut request = activity::request((id, &record.run), event.event_id, task, history);
             let mut interruptions = record.interruptions.get(&event.event_id).copied().unwrap_or(0);
             // An extension decides by itself what follows an interruption.
-            if self.hub.extension().is_some() && std::mem::take(&mut interruptions) > 0 {
+            if self.hub.extension().is_some() && interruptions > 0 {
+                interruptions = 0;
                 request.version = Some(crate::REPEATED.to_owned());
             }
             self.hub.start_activity(id, ticket, request, event.timestamp, interruptions);
