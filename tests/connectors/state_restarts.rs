@@ -285,10 +285,11 @@ fn a_runtime_of_another_host_remembers_a_hold_while_the_store_is_down() -> Resul
                 .flag("--store", &format!("outrigger://{}", holder.address)),
         )
     };
-    join()?.stop()?;
+    let mut first = join()?;
+    ensure!(first.post("/v1.0/publish/bus/saved", &json!(1))?.status == 204);
+    first.stop()?;
     store.stop()?;
-    let alone = join()?;
-    ensure!(alone.post("/v1.0/publish/bus/saved", &json!(1))?.status == 204);
+    let _alone = join()?;
     std::thread::sleep(std::time::Duration::from_secs(3));
     ensure!(app.bodies("/on/saved").is_empty());
     let _store = with_secret(holder.place(Start::sidecar("node")))?;

@@ -24,7 +24,9 @@ pub const COMPENSATES: &str = "outrigger-compensates";
 pub const FIRST_SENT: &str = "outrigger-first-sent";
 
 /// Retries go to the old version. Every so many attempts, one goes to the new version, which may be the fix for what keeps failing.
-const NEW_VERSION_PERIOD: u64 = 4;
+pub const ATTEMPT_FOR_NEW: u64 = 4;
+/// The number of the first retry.
+pub const ATTEMPT_FOR_OLD: u64 = 2;
 /// How many keys a runtime remembers during rollouts.
 const REMEMBERED_KEYS: usize = 16_384;
 
@@ -64,9 +66,7 @@ impl<'a> RequestIdentity<'a> {
         self.number(FIRST_SENT).map(Wall)
     }
 
-    /// Whether it is not the first attempt.
-    #[must_use]
-    pub fn is_retry(self) -> bool {
+    pub(crate) fn is_retry(self) -> bool {
         self.attempt() > 1
     }
 
@@ -77,7 +77,7 @@ impl<'a> RequestIdentity<'a> {
     /// Whether it is for the new version. `hash` decides for a first attempt.
     pub(crate) fn is_for_new(self, split: &Split, hash: u64) -> bool {
         if self.is_retry() {
-            split.share > 0.0 && self.attempt().is_multiple_of(NEW_VERSION_PERIOD)
+            split.share > 0.0 && self.attempt().is_multiple_of(ATTEMPT_FOR_NEW)
         } else {
             split.is_for_new(hash)
         }
@@ -105,7 +105,7 @@ pub fn lacks_route(status: StatusCode) -> bool {
 
 /// Makes a call a second attempt, which is for the old version.
 pub(crate) fn mark_as_retry(headers: &mut HeaderMap) {
-    headers.insert(ATTEMPT, HeaderValue::from(2));
+    headers.insert(ATTEMPT, ATTEMPT_FOR_OLD.into());
 }
 
 /// The hashes of recent keys, each in one slot until another needs that. Clients do not number their attempts, so only its key

@@ -289,8 +289,12 @@ impl Keys {
     }
 
     fn known_from(&self, entry: &Entry, request: &Request) -> Known {
+        // A saga that shares the key of another must not go on with a response whose effect has been taken back.
+        if entry.is_undone && (entry.response.is_none() || self.details.step.is_some()) {
+            return Known::Undone;
+        }
         let means_the_same = entry.meaning.is_some() && entry.meaning == self.details.meaning;
-        let is_same = entry.is_undone || entry.fingerprint == request.fingerprint || means_the_same;
+        let is_same = entry.fingerprint == request.fingerprint || means_the_same;
         if is_same { entry.state(self.space.now()) } else { Known::Different }
     }
 

@@ -92,3 +92,40 @@ fn an_interrupted_pivot_gets_a_new_key_only_by_an_order_and_after_a_last_questio
     }
     Ok(())
 }
+
+#[test]
+fn a_step_finds_the_version_that_has_its_route() -> Result<()> {
+    let old = App::start(|_| Reply::status(404))?;
+    let has_failed = AtomicBool::new(false);
+    let new = App::start(move |it| match &*it.path {
+        "/charge" => Reply::status(if has_failed.swap(true, Ordering::SeqCst) { 200 } else { 500 }),
+        _ => Reply::status(404),
+    })?;
+    let node =
+        shop(&old, "\n  steps: [{name: charge, pivot: true, call: {app: pay, path: /charge}}]")
+            .ready()?;
+    let deploy = |app: &App, version| {
+        Start::sidecar("pay")
+            .app_port(app.port)
+            .flag("--app-version", version)
+            .switch("--idempotency-keys")
+            .data(&node.data)
+            .ready()
+    };
+    let _old = deploy(&old, "v1")?;
+    eventually("the rollout", || {
+        accepted(&node, "/v1.0-alpha1/rollouts/pay", &json!({"version": "v2", "steps": "50%:10m"}))
+            .ok()
+    });
+    let _new = deploy(&new, "v2")?;
+    eventually("the canary", || {
+        node.post("/v1.0/invoke/pay/method/ping", &json!(1)).ok()?;
+        new.bodies("/ping").pop()
+    });
+    for id in ["a", "b", "c", "d"] {
+        start(&node, id, "")?;
+        becomes(&node, id, "COMPLETED");
+    }
+    assert_eq!(new.bodies("/charge").len(), 5);
+    Ok(())
+}

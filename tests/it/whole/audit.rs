@@ -71,16 +71,24 @@ pub(super) fn audit(system: &System<'_>, orders: &[Order]) -> Result<()> {
             })?;
         }
     }
-    if system
+    Ok(())
+}
+
+/// Waits until a bad version is rolled back, for which orders must still come in.
+pub(super) fn rollback(system: &System<'_>) -> Result<()> {
+    if !system
         .plan
         .disturbances
         .iter()
         .any(|it| matches!(it, Disturbance::Rollout { is_good: false }))
     {
-        let rollout = until(limit, || get("pay", "/v1.0-alpha1/rollouts/pay".to_owned()))?;
-        ensure!(rollout["percent"] != 100.0, "the bad version has got all work: {rollout}");
+        return Ok(());
     }
-    Ok(())
+    until(WaitLimit::of(ENDED_WITHIN), || {
+        let rollout = system.ask("pay", "GET", "/v1.0-alpha1/rollouts/pay", &Value::Null)?;
+        ensure!(rollout["phase"] == "rolledBack", "{rollout}");
+        Ok(())
+    })
 }
 
 fn until<T>(limit: WaitLimit, probe: impl Fn() -> Result<T>) -> Result<T> {

@@ -46,6 +46,7 @@ fn run(network: &Network, plan: &Plan) -> Result<()> {
             .disturbances
             .iter()
             .try_for_each(|it| system.disturb(*it).with_context(|| format!("{it:?}")));
+        let disturbed = disturbed.and_then(|()| audit::rollback(&system));
         is_calm.store(true, Ordering::Relaxed);
         disturbed.and(clients.into_iter().try_for_each(|it| it.join().expect("no client panics")))
     });

@@ -162,7 +162,11 @@ impl Walk<'_> {
             task.until_ms = task.until_ms.and(Some(due_us.div_ceil(1_000)));
             if let Work::Call { headers, .. } = &mut task.work {
                 // After an attempt that does not count, the number would stand still, perhaps at a turn of the new version.
-                let number = if last.failure.0.counts() { tally.failures.max(1) + 1 } else { 2 };
+                let number = if last.failure.0.counts() {
+                    u64::from(tally.failures.max(1)) + 1
+                } else {
+                    identity::ATTEMPT_FOR_OLD
+                };
                 headers.insert(identity::ATTEMPT.to_owned(), number.to_string());
                 let first = tries.iter().find(|it| it.key == last.attempt.key);
                 if key == NextKey::New {

@@ -18,7 +18,7 @@ use std::{sync::OnceLock, time::Duration};
 
 const PREFIX: &str = "outrigger-call-";
 
-/// The id also has the `meaning` of the request, since a key that has expired or failed may be used for another one.
+/// The id also has the `meaning` of the request, since a key that has expired may be used for another one.
 pub(super) fn id_of(entry: &[u8], meaning: &[u8]) -> HeaderValue {
     let hash = &entry[entry.len() - DIGEST_BYTES..];
     let id = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode([hash, meaning].concat()));

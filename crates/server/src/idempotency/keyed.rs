@@ -40,7 +40,7 @@ pub struct KeyedCall<'a> {
     owner: Owner,
     accepted_encodings: Option<HeaderValue>,
     stores_server_errors: bool,
-    is_first_of_saga: bool,
+    is_from_saga: bool,
 }
 
 impl<'a> KeyedCall<'a> {
@@ -86,7 +86,7 @@ impl<'a> KeyedCall<'a> {
             with_settings(host, |it| is_selected(it, head, Some(content))) == Some(false);
         call.request.repeats_interrupted |=
             is_exempt && !identity.is_compensation() && identity.first_sent().is_none();
-        call.is_first_of_saga = is_from_saga(head) && !identity.is_retry();
+        call.is_from_saga = is_from_saga(head);
         Ok(call)
     }
 
@@ -123,7 +123,7 @@ impl<'a> KeyedCall<'a> {
             owner: Owner::of(head, &settings),
             accepted_encodings: head.headers.get(header::ACCEPT_ENCODING).cloned(),
             stores_server_errors: settings.stores_server_errors,
-            is_first_of_saga: false,
+            is_from_saga: false,
         })
     }
 
@@ -150,13 +150,17 @@ impl<'a> KeyedCall<'a> {
         let handling = async {
             match sending.await {
                 // During a rollout, the saga asks the other version too.
-                Ok(reply) if self.is_first_of_saga && lacks_route(reply.status()) => {
+                Ok(reply) if self.is_from_saga && lacks_route(reply.status()) => {
                     (Ending::NotDone, Ok(reply))
                 }
                 Ok(reply) => {
                     let (ending, reply) =
                         response::keep(reply, &self.owner, self.stores_server_errors).await;
-                    (ending, Ok(reply))
+                    // The handler may have committed first. Another request with the key would have another inbox id, so the key stays taken.
+                    let stays_taken = ending == Ending::NotDone
+                        && self.request.repeats_interrupted
+                        && response::is_server_error(&reply);
+                    (if stays_taken { Ending::Interrupted } else { ending }, Ok(reply))
                 }
                 Err(error) if has_no_effect(&error) => (Ending::NotDone, Err(error)),
                 Err(error) => (Ending::Interrupted, Err(error)),

@@ -37,7 +37,8 @@ pub(super) fn of_message(message: &[u8]) -> Bytes {
 }
 
 /// `content` without its compression; `None` if that is unknown or broken, or if the result has more than `bytes_max`.
-pub(super) fn decompressed(encoding: &[u8], content: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
+#[must_use]
+pub fn decompressed(encoding: &[u8], content: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let decoder: Box<dyn Read> = match &*encoding.to_ascii_lowercase() {
         b"gzip" | b"x-gzip" => Box::new(MultiGzDecoder::new(content)),
         b"deflate" => Box::new(ZlibDecoder::new(content)),

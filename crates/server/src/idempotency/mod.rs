@@ -25,6 +25,7 @@ mod steps;
 
 pub(crate) use calls::guard_app;
 pub use keyed::KeyedCall;
+pub use meaning::decompressed;
 pub use own::{RequestKey, once};
 pub(crate) use own::{detached, handle_from, has_key};
 pub use steps::SagaStep;

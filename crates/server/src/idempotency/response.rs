@@ -56,6 +56,10 @@ fn status_in(headers: &HeaderMap, otherwise: StatusCode) -> StatusCode {
     headers.get(GRPC_STATUS).map_or(otherwise, |it| http_of(tonic::Code::from_bytes(it.as_bytes())))
 }
 
+pub(super) fn is_server_error(reply: &Reply) -> bool {
+    status_in(reply.headers(), reply.status()).is_server_error()
+}
+
 /// Reads as much of `reply` as can be stored. Returns what becomes of its key, and the response for its caller.
 pub(super) async fn keep(
     reply: Reply,

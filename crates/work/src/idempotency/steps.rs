@@ -6,7 +6,7 @@
 use super::{Decided, Entry, Keys, Known, Request};
 use bytes::Bytes;
 use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::{StoreFault, Tx};
+use outrigger_keyspace::{Record, StoreFault, Tx, Write};
 use std::time::Duration;
 
 /// Several steps of a saga can be given one key. A saga has no more steps than this.
@@ -66,12 +66,23 @@ impl Keys {
         };
         entries.extend(entry.filter(|it| !entries.contains(it)).cloned());
         let mut undone = Vec::from_iter(step);
+        let mut answered = Vec::new();
         for key in &entries {
             match self.inspect(tx, lifetime, key).await?.map(|it| it.state(self.space.now())) {
                 Some(Known::UnderWay) => return Ok(false),
-                Some(Known::Answered(_)) => {}
+                Some(Known::Answered(_)) => answered.push(key),
                 _ => undone.push(key),
             }
+        }
+        for key in answered {
+            // It keeps its response for clients, and its expiry.
+            let Some(stored) = tx.get_raw(key).await? else { continue };
+            let entry = Entry { is_undone: true, ..Entry::decode_record(stored.bytes)? };
+            tx.write(Write::Put {
+                key: key.clone(),
+                value: entry.encode_record(),
+                expires_at: stored.expires_at,
+            });
         }
         for key in undone {
             tx.write(self.put(lifetime, key, &Entry { is_undone: true, ..Entry::default() }));

@@ -127,3 +127,15 @@ async fn a_step_is_closed_only_after_its_handler_and_is_not_handled_later() {
         Err(Known::Undone)
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn another_saga_does_not_get_the_response_to_a_step_that_is_undone() {
+    let (keys, _) = keys();
+    let of_step = |step: &'static str| {
+        keys.with_details(Details { step: Some(step.into()), ..Details::default() })
+    };
+    run(&of_step("first"), &request("a"), 0, answered()).await.unwrap();
+    assert!(keys.close_step(&"first".into(), SECOND).await.unwrap());
+    assert_eq!(run(&of_step("second"), &request("a"), 0, answered()).await, Err(Known::Undone));
+    assert_eq!(run(&keys, &request("a"), 0, answered()).await, Err(Known::Answered("done".into())));
+}

@@ -87,7 +87,7 @@ impl Actions for HostActions {
                         .await
                 }
                 Work::Lock { store, app, keys } => {
-                    let store = renames::lock_store(host, store)?;
+                    let store = renames::lock_store(host, store, attempt.key)?;
                     let app = app
                         .as_ref()
                         .map(|app| renames::app(host, app).unwrap_or_else(|| app.clone()));

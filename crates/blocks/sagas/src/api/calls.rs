@@ -2,7 +2,6 @@
 
 use super::{actions::trace_below, renames};
 use crate::task::{Attempt, Failure, FailureKind as Kind, PAYLOAD_BYTES_MAX};
-use flate2::read::MultiGzDecoder;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use outrigger_calls::{
     body::{self, CollectError},
@@ -18,10 +17,10 @@ use outrigger_server::{
     calls::http::HttpCall,
     errors::{Effect, Fault},
     http::Reply,
-    idempotency::{SagaStep, key_in},
+    idempotency::{SagaStep, decompressed, key_in},
     names, storage_name,
 };
-use std::{collections::BTreeMap, io::Read, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How long an attempt waits for the response of a runtime that is cut off or lost, and how often it asks.
 const RESPONSE_AWAITED_FOR: Duration = Duration::from_secs(45);
@@ -46,27 +45,51 @@ impl Call<'_> {
         let headers =
             request_headers(&self.host.app_id, given, self.attempt, !self.content.is_null())?;
         let app = &self.current_app(app, &headers).await?;
-        let reply = self.send(app, &headers).await?;
+        let reply = self.send_to_version_with_route(app, &headers).await?;
         let waits = may_get_response(&reply) && !headers.contains_key(identity::FIRST_SENT);
-        let may_be_canary = identity::lacks_route(reply.status())
-            && !headers.contains_key(identity::ATTEMPT)
-            && self.is_rolled_out(app);
+        let may_lack_route =
+            identity::lacks_route(reply.status()) && !self.attempts_for_versions(app).is_empty();
         match outcome(app, self.attempt, reply).await {
-            // The retry goes to the old version, whose refusal then counts.
-            Err(Failure(Kind::Refused, why)) if may_be_canary => {
-                Err(Failure(Kind::Unavailable, why))
-            }
+            // It says nothing about an earlier attempt, which another version may have handled.
+            Err(Failure(Kind::Refused, why)) if may_lack_route => Err(Failure(Kind::Conflict, why)),
             result if waits => self.await_response(app, headers).await.unwrap_or(result),
             result => result,
         }
     }
 
-    fn is_rolled_out(&self, app: &str) -> bool {
+    async fn send_to_version_with_route(
+        &self,
+        app: &str,
+        headers: &HeaderMap,
+    ) -> Result<Reply, Failure> {
+        let mut reply = self.send(app, headers).await?;
+        let others = if identity::lacks_route(reply.status()) {
+            self.attempts_for_versions(app)
+        } else {
+            &[]
+        };
+        for number in others {
+            let mut headers = headers.clone();
+            let is_asked =
+                headers.insert(identity::ATTEMPT, (*number).into()) == Some((*number).into());
+            if !is_asked && identity::lacks_route(reply.status()) {
+                reply = self.send(app, &headers).await?;
+            }
+        }
+        Ok(reply)
+    }
+
+    /// The numbers of attempts that reach each version of `app` which gets work; none unless it has had a rollout.
+    fn attempts_for_versions(&self, app: &str) -> &'static [u64] {
         let (id, namespace) = self.id_and_namespace(app);
-        self.host
-            .directory
-            .split(&format!("{id}.{namespace}"))
-            .is_some_and(|it| it.new.is_some() || !it.losers.is_empty())
+        match self.host.directory.split(&format!("{id}.{namespace}")) {
+            Some(split) if split.new.is_some() => {
+                &[identity::ATTEMPT_FOR_OLD, identity::ATTEMPT_FOR_NEW]
+            }
+            // The call may have gone to a version that has lost meanwhile.
+            Some(split) if !split.losers.is_empty() => &[identity::ATTEMPT_FOR_OLD],
+            _ => &[],
+        }
     }
 
     fn id_and_namespace<'n>(&'n self, app: &'n str) -> (&'n str, &'n str) {
@@ -219,16 +242,13 @@ async fn outcome(app: &str, attempt: &Attempt<'_>, reply: Reply) -> Result<Json,
 
 /// The output of a step with this answer; `None` if its encoding cannot be undone.
 fn output(headers: &HeaderMap, content: &[u8]) -> Option<Json> {
-    let mut plain = Vec::new();
+    let plain;
     let content = match headers.get(header::CONTENT_ENCODING).map(HeaderValue::as_bytes) {
         None | Some(b"" | b"identity") => content,
         _ if content.is_empty() => content,
-        _ => {
-            MultiGzDecoder::new(content)
-                .take(PAYLOAD_BYTES_MAX as u64 + 1)
-                .read_to_end(&mut plain)
-                .ok()?;
-            (plain.len() <= PAYLOAD_BYTES_MAX).then_some(&plain[..])?
+        Some(encoding) => {
+            plain = decompressed(encoding, content, PAYLOAD_BYTES_MAX)?;
+            &plain
         }
     };
     let is_text = !content.is_empty() && str::from_utf8(content).is_ok();
@@ -269,6 +289,8 @@ fn unanswered(fault: &Fault, method: &Method) -> Failure {
 #[cfg(test)]
 #[test]
 fn a_compressed_answer_is_decoded_or_refused() {
+    use std::io::Read;
+
     let mut packed = Vec::new();
     flate2::read::GzEncoder::new(&b"[1]"[..], flate2::Compression::fast())
         .read_to_end(&mut packed)

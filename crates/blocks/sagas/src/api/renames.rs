@@ -45,15 +45,20 @@ pub(super) fn pubsub(host: &Host, named: &str, topic: &str) -> Result<String, Fa
     successor(&components, named, &published.chain(announced).map(|it| &*it.pubsub).collect())
 }
 
-/// The state store `named`, or if that is gone, the one in which the documents lock keys now.
-pub(super) fn lock_store(host: &Host, named: &str) -> Result<String, Failure> {
+/// The state store `named`, or if that is gone, the one in which a step of the same name locks now. `key` is that of the attempt.
+pub(super) fn lock_store(host: &Host, named: &str, key: &str) -> Result<String, Failure> {
     let components = host.components.load();
     if components.registered.iter().any(|it| it.name == named && it.type_name.starts_with("state."))
     {
         return Ok(named.to_owned());
     }
-    let locks =
-        sagas(&components).flat_map(|it| &it.steps).flat_map(Step::all).flat_map(|it| &it.locks);
+    // A key has the form `RUN:OUTER/STEP:lock`.
+    let step = key.split(':').nth(1).and_then(|it| it.rsplit('/').next()).unwrap_or_default();
+    let locks = sagas(&components)
+        .flat_map(|it| &it.steps)
+        .flat_map(Step::all)
+        .filter(|it| it.name == step)
+        .flat_map(|it| &it.locks);
     successor(&components, named, &locks.map(|it| &*it.store).collect())
 }
 

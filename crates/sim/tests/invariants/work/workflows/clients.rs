@@ -55,6 +55,11 @@ impl Shop {
         }
     }
 
+    /// Terminates a flow now.
+    pub(super) async fn terminate(self: Arc<Self>, flow: usize) {
+        self.ask(Kind::Terminate, flow, false).await;
+    }
+
     /// Resumes a flow; often while its app is away.
     pub(super) async fn resume(self: Arc<Self>, flow: usize) {
         let model = &self.model;

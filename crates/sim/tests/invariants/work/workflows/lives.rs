@@ -118,6 +118,11 @@ impl Shop {
     }
 
     fn changes(self: &Arc<Self>, number: usize, Found { instance, input }: Found) {
+        // A termination at a random time hardly ever finds activities in a queue.
+        let claimed: usize = instance.claims.iter().map(|it| it.activities.len()).sum();
+        if claimed > 0 && instance.activities.len() > claimed && self.model.chance(30) {
+            self.model.spawn(Duration::ZERO, Arc::clone(self).terminate(number));
+        }
         let (ledger, flow, life) = (&self.model.ledger, &self.flows[number], self.life(number));
         let (name, status, now) = (&flow.name, instance.status(), ledger.now());
         let after = Life {
