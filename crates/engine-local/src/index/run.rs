@@ -15,7 +15,7 @@ use bytes::Bytes;
 use outrigger_keyspace::{Direction, ReadError};
 use std::sync::Arc;
 
-/// A cursor that has read this many blocks bypasses the cache, which a backup would otherwise fill with blocks that nobody reads again.
+/// A cursor that has read this many blocks bypasses the cache, which a backup would otherwise fill with blocks and block maps that nobody reads again.
 const CACHED_BLOCKS_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default)]
@@ -267,7 +267,11 @@ impl<'a> Cursor<'a> {
     fn meta(&mut self) -> Result<Option<Arc<TableMeta>>, ReadError> {
         if self.meta.is_none() {
             let Some(table) = self.run.tables.get(self.table) else { return Ok(None) };
-            self.meta = Some(table.meta()?);
+            self.meta = Some(if self.blocks_loaded <= CACHED_BLOCKS_MAX {
+                table.meta()?
+            } else {
+                table.meta_uncached()?
+            });
         }
         Ok(self.meta.clone())
     }

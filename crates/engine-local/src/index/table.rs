@@ -225,6 +225,11 @@ impl Table {
         Ok(meta)
     }
 
+    /// The same for a reader that passes through once. It leaves the cache as it is.
+    pub(super) fn meta_uncached(&self) -> Result<Arc<TableMeta>, ReadError> {
+        self.meta.load_full().map_or_else(|| self.read_meta().map(Arc::new), Ok)
+    }
+
     fn read_meta(&self) -> Result<TableMeta, ReadError> {
         let file = self.disk.open(&self.file_name()).map_err(|error| self.unreadable(&error))?;
         let mut head = [0; HEAD_BYTES];
