@@ -24,7 +24,7 @@ pub const COMPENSATES: &str = "outrigger-compensates";
 pub const FIRST_SENT: &str = "outrigger-first-sent";
 
 /// Retries go to the old version. Every so many attempts, one goes to the new version, which may be the fix for what keeps failing.
-pub const ATTEMPT_FOR_NEW: u64 = 4;
+const NEW_VERSION_PERIOD: u64 = 4;
 /// The number of the first retry.
 pub const ATTEMPT_FOR_OLD: u64 = 2;
 /// How many keys a runtime remembers during rollouts.
@@ -77,7 +77,7 @@ impl<'a> RequestIdentity<'a> {
     /// Whether it is for the new version. `hash` decides for a first attempt.
     pub(crate) fn is_for_new(self, split: &Split, hash: u64) -> bool {
         if self.is_retry() {
-            split.share > 0.0 && self.attempt().is_multiple_of(ATTEMPT_FOR_NEW)
+            split.share > 0.0 && self.attempt().is_multiple_of(NEW_VERSION_PERIOD)
         } else {
             split.is_for_new(hash)
         }

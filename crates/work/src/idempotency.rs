@@ -136,6 +136,13 @@ impl Entry {
     }
 }
 
+/// What the transaction of a claim has seen of its entry.
+#[derive(Default)]
+struct Found {
+    exists: AtomicBool,
+    is_suspected: AtomicBool,
+}
+
 type Decided<T> = Result<T, TransactError<StoreFault>>;
 
 impl Keys {
@@ -228,20 +235,28 @@ impl Keys {
         handler: impl Future<Output = (Ending, T)>,
     ) -> Result<Result<T, Known>, StoreFault> {
         let holder = self.space.world().random() | 1;
-        let suspects = &AtomicBool::new(false);
-        let claim = || self.transact(move |tx| self.claim(tx, request, holder, suspects));
+        let found = &Found::default();
+        let claim = || self.transact(move |tx| self.claim(tx, request, holder, found));
         let mut claimed = claim().await;
         // Whether the holder of an expired claim is lost shows within its last lease.
-        if matches!(claimed, Ok(Some(Known::UnderWay))) && suspects.load(Ordering::Relaxed) {
+        if matches!(claimed, Ok(Some(Known::UnderWay)))
+            && found.is_suspected.load(Ordering::Relaxed)
+        {
             self.space.world().sleep(self.lease).await;
             claimed = claim().await;
         }
+        // An attempt that does nothing leaves an earlier one as unknown as it was.
+        let not_done = if found.exists.load(Ordering::Relaxed) {
+            Ending::Interrupted
+        } else {
+            Ending::NotDone
+        };
         match claimed {
             Ok(None) => {}
             Ok(Some(known)) => return Ok(Err(known)),
             Err(fault) => {
                 if fault.is_uncertain() {
-                    self.end_later(request, holder, Ending::NotDone, TRANSACTION_AGE_MAX);
+                    self.end_later(request, holder, not_done, TRANSACTION_AGE_MAX);
                 }
                 return Err(fault);
             }
@@ -251,6 +266,7 @@ impl Keys {
             handled = handler => handled,
             never = self.renew(request, holder) => match never {},
         };
+        let ending = if ending == Ending::NotDone { not_done } else { ending };
         if self.transact(|tx| self.end(tx, request, holder, &ending)).await.is_err() {
             self.end_later(request, holder, ending, Duration::ZERO);
         }
@@ -262,11 +278,12 @@ impl Keys {
         tx: Tx,
         request: &Request,
         holder: u64,
-        suspects: &AtomicBool,
+        found: &Found,
     ) -> Decided<Option<Known>> {
         let lifetime = request.lifetime;
         let own = self.inspect(&tx, lifetime, &request.key).await?;
-        suspects.store(own.as_ref().is_some_and(|it| it.is_suspected), Ordering::Relaxed);
+        found.exists.store(own.is_some(), Ordering::Relaxed);
+        found.is_suspected.store(own.as_ref().is_some_and(|it| it.is_suspected), Ordering::Relaxed);
         let may_have_expired =
             self.details.first_sent.is_some_and(|it| self.space.now().since(it) >= lifetime);
         let known = own.map(|entry| self.known_from(&entry, request));

@@ -102,7 +102,7 @@ fn a_step_finds_the_version_that_has_its_route() -> Result<()> {
         _ => Reply::status(404),
     })?;
     let node =
-        shop(&old, "\n  steps: [{name: charge, pivot: true, call: {app: pay, path: /charge}}]")
+        shop(&old, "\n  steps: [{name: charge, pivot: true, retry: {initialInterval: 10ms}, call: {app: pay, path: /charge}}]")
             .ready()?;
     let deploy = |app: &App, version| {
         Start::sidecar("pay")

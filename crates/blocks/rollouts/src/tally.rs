@@ -25,7 +25,7 @@ struct Tallied {
     round: Option<u64>,
     is_new: bool,
     counts: Counts,
-    /// What has begun in this round and not ended: where it counts, and when it began.
+    /// What has begun in this rollout and not ended: where it counts, and when it began.
     open: Tracker<(Source, Mono)>,
     /// How many there have been in all rounds, and when the first was.
     all: (u64, Option<Mono>),
@@ -54,7 +54,10 @@ impl Tally {
     pub(crate) fn set_round(&self, round: Option<u64>, is_new: bool) {
         let mut state = self.state();
         if state.round != round {
-            *state = Tallied { round, is_new, all: state.all, ..Tallied::default() };
+            // Work that hangs goes on hanging in the next round.
+            let open =
+                if round.is_some() { std::mem::take(&mut state.open) } else { Tracker::default() };
+            *state = Tallied { round, is_new, open, all: state.all, counts: Counts::default() };
         }
     }
 

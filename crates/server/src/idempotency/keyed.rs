@@ -80,12 +80,24 @@ impl<'a> KeyedCall<'a> {
             details.step =
                 step(names::IDEMPOTENCY_KEY).filter(|it| Some(it) != details.undone_step.as_ref());
         }
-        let mut call = Self::new(host, head, content, &caller, details)?;
         // The settings have not asked for this check, which is only there for the step's compensation to wait for.
-        let is_exempt =
-            with_settings(host, |it| is_selected(it, head, Some(content))) == Some(false);
-        call.request.repeats_interrupted |=
-            is_exempt && !identity.is_compensation() && identity.first_sent().is_none();
+        let is_exempt = with_settings(host, |it| is_selected(it, head, Some(content)))
+            == Some(false)
+            && !identity.is_compensation()
+            && identity.first_sent().is_none();
+        let mut scope = caller.to_vec();
+        if is_exempt {
+            // Such steps may share a key.
+            scope.extend([
+                head.method.as_str().as_bytes(),
+                head.uri.path().as_bytes(),
+                head.uri.query().unwrap_or_default().as_bytes(),
+                content,
+            ]);
+        }
+        let mut call = Self::new(host, head, content, &scope, details)?;
+        call.request.repeats_interrupted |= is_exempt;
+        call.stores_server_errors &= !is_exempt;
         call.is_from_saga = is_from_saga(head);
         Ok(call)
     }
@@ -149,7 +161,7 @@ impl<'a> KeyedCall<'a> {
     ) -> Result<Result<Reply, E>, Fault> {
         let handling = async {
             match sending.await {
-                // During a rollout, the saga asks the other version too.
+                // During a rollout, the saga's retry may reach a version that has the route.
                 Ok(reply) if self.is_from_saga && lacks_route(reply.status()) => {
                     (Ending::NotDone, Ok(reply))
                 }

@@ -139,3 +139,16 @@ async fn another_saga_does_not_get_the_response_to_a_step_that_is_undone() {
     assert_eq!(run(&of_step("second"), &request("a"), 0, answered()).await, Err(Known::Undone));
     assert_eq!(run(&keys, &request("a"), 0, answered()).await, Err(Known::Answered("done".into())));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_that_does_nothing_keeps_the_key_taken() {
+    let (keys, _) = keys();
+    let first = Request { repeats_interrupted: true, ..request("a") };
+    for ending in [Ending::Interrupted, Ending::NotDone] {
+        assert_eq!(run(&keys, &first, 0, ending).await, Ok(()));
+    }
+    assert_eq!(
+        run(&keys, &Request { fingerprint: "other".into(), ..first }, 0, answered()).await,
+        Err(Known::Different)
+    );
+}

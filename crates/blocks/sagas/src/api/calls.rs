@@ -45,50 +45,26 @@ impl Call<'_> {
         let headers =
             request_headers(&self.host.app_id, given, self.attempt, !self.content.is_null())?;
         let app = &self.current_app(app, &headers).await?;
-        let reply = self.send_to_version_with_route(app, &headers).await?;
+        // Asked before the call, since this very response may end the rollout.
+        let without_route = self.meaning_of_missing_route(app);
+        let reply = self.send(app, &headers).await?;
         let waits = may_get_response(&reply) && !headers.contains_key(identity::FIRST_SENT);
-        let may_lack_route =
-            identity::lacks_route(reply.status()) && !self.attempts_for_versions(app).is_empty();
+        let lacks_route = identity::lacks_route(reply.status());
         match outcome(app, self.attempt, reply).await {
-            // It says nothing about an earlier attempt, which another version may have handled.
-            Err(Failure(Kind::Refused, why)) if may_lack_route => Err(Failure(Kind::Conflict, why)),
+            Err(Failure(Kind::Refused, why)) if lacks_route => Err(Failure(without_route, why)),
             result if waits => self.await_response(app, headers).await.unwrap_or(result),
             result => result,
         }
     }
 
-    async fn send_to_version_with_route(
-        &self,
-        app: &str,
-        headers: &HeaderMap,
-    ) -> Result<Reply, Failure> {
-        let mut reply = self.send(app, headers).await?;
-        let others = if identity::lacks_route(reply.status()) {
-            self.attempts_for_versions(app)
-        } else {
-            &[]
-        };
-        for number in others {
-            let mut headers = headers.clone();
-            let is_asked =
-                headers.insert(identity::ATTEMPT, (*number).into()) == Some((*number).into());
-            if !is_asked && identity::lacks_route(reply.status()) {
-                reply = self.send(app, &headers).await?;
-            }
-        }
-        Ok(reply)
-    }
-
-    /// The numbers of attempts that reach each version of `app` which gets work; none unless it has had a rollout.
-    fn attempts_for_versions(&self, app: &str) -> &'static [u64] {
+    fn meaning_of_missing_route(&self, app: &str) -> Kind {
         let (id, namespace) = self.id_and_namespace(app);
         match self.host.directory.split(&format!("{id}.{namespace}")) {
-            Some(split) if split.new.is_some() => {
-                &[identity::ATTEMPT_FOR_OLD, identity::ATTEMPT_FOR_NEW]
-            }
-            // The call may have gone to a version that has lost meanwhile.
-            Some(split) if !split.losers.is_empty() => &[identity::ATTEMPT_FOR_OLD],
-            _ => &[],
+            // The other version may have it, and retries reach both.
+            Some(split) if split.new.is_some() => Kind::Denied,
+            // A version that has lost may have handled an earlier attempt.
+            Some(split) if !split.losers.is_empty() => Kind::Conflict,
+            _ => Kind::Refused,
         }
     }
 
@@ -263,6 +239,8 @@ fn failure_of(status: u16, headers: &HeaderMap) -> Option<Kind> {
         (Some(b"in-progress"), _) => Kind::UnderWay,
         (Some(b"store-failed"), _) | (None, 425 | 429) => Kind::Unavailable,
         (Some(b"invalid"), _) | (None, 401 | 403 | 407) => Kind::Denied,
+        // The key is that of another instance, whose effect this one must not compensate.
+        (Some(b"undone" | b"mismatch"), _) => Kind::Conflict,
         (Some(_), _) => Kind::Unknown,
         (None, 200..300) => return None,
         (None, 408 | 500..) => Kind::Failed,
@@ -320,5 +298,5 @@ fn only_an_answer_of_the_app_itself_is_a_success_or_a_refusal() {
     assert_eq!(of(409, (names::IDEMPOTENCY, "in-progress")), Some(Kind::UnderWay));
     assert_eq!(of(409, ("retry-after", "1")), Some(Kind::UnderWay));
     assert_eq!(of(409, (names::IDEMPOTENT_REPLAYED, "true")), Some(Kind::Refused));
-    assert_eq!(of(422, (names::IDEMPOTENCY, "mismatch")), Some(Kind::Unknown));
+    assert_eq!(of(422, (names::IDEMPOTENCY, "mismatch")), Some(Kind::Conflict));
 }
