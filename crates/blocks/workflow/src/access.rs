@@ -266,7 +266,8 @@ impl Hub {
         action: Action,
         subject: Subject<'_>,
     ) -> Result<(), WorkflowError> {
-        let (caller, app) = (&self.client, crate::extension::owner_of(app));
+        let caller = &self.client;
+        let app = crate::extension::owner_of(app);
         if caller == app {
             return Ok(());
         }

@@ -37,6 +37,8 @@ const INTERRUPTIONS_MAX: u32 = 10;
 /// beside the one that crashes do not share its fate each time.
 const STAGGERED_FROM: u32 = 3;
 const STAGGER_MAX: Duration = Duration::from_secs(2);
+/// From this many on, such activities run one at a time. A delay does not separate a long one from the one that crashes.
+const ISOLATED_FROM: u32 = 7;
 /// The maximum number of oversized activities whose refusals are counted.
 const OVERSIZED_MAX: usize = 1_024;
 
@@ -47,6 +49,8 @@ pub(crate) struct Activities {
     in_flight: Mutex<HashMap<String, BTreeSet<(String, i32)>>>,
     /// By execution id, how often a worker has closed its stream over an oversized activity.
     refusals: Mutex<HashMap<String, u32>>,
+    /// Held by the activity that runs in isolation; see [`ISOLATED_FROM`].
+    isolation: tokio::sync::Mutex<()>,
 }
 
 /// The end of an activity on one worker.
@@ -135,7 +139,12 @@ impl Hub {
             );
             attempt.report(Some(failed("WorkerLost", why)), false);
         } else if interruptions >= STAGGERED_FROM {
-            drop(self.world().spawn("activity", Box::pin(attempt.send_staggered(ticket, whole))));
+            drop(
+                self.world().spawn(
+                    "activity",
+                    Box::pin(attempt.send_staggered(ticket, whole, interruptions)),
+                ),
+            );
         } else {
             attempt.send(ticket, whole);
         }
@@ -148,19 +157,32 @@ impl Attempt {
             return self.give_back();
         };
         let world = Arc::clone(self.hub.world());
-        drop(world.spawn("activity", Box::pin(self.wait(ticket, sent))));
+        drop(world.spawn("activity", Box::pin(self.wait(ticket, sent, None))));
     }
 
-    async fn send_staggered(mut self, ticket: Ticket, request: pb::ActivityRequest) {
+    async fn send_staggered(
+        mut self,
+        mut ticket: Ticket,
+        request: pb::ActivityRequest,
+        interruptions: u32,
+    ) {
         let hub = Arc::clone(&self.hub);
         let world = hub.world();
         world.sleep(Duration::from_millis(world.random() % STAGGER_MAX.as_millis() as u64)).await;
+        let isolation = if interruptions >= ISOLATED_FROM {
+            Some(hub.activities.isolation.lock().await)
+        } else {
+            None
+        };
         let instance = read::record(&hub.space, &hub.app, &self.runner).await.ok().flatten();
         if instance.is_some_and(|it| it.state() == pb::OrchestrationStatus::Terminated) {
             return self.give_back();
         }
         self.sent_at = world.mono();
-        self.send(ticket, request);
+        match hub.workers.send_activity(&mut ticket, request) {
+            Some(sent) => self.wait(ticket, sent, isolation).await,
+            None => self.give_back(),
+        }
     }
 
     fn run(&self) -> String {
@@ -168,7 +190,12 @@ impl Attempt {
         instance.and_then(|instance| instance.execution_id.clone()).unwrap_or_default()
     }
 
-    async fn wait(self, ticket: Ticket, mut sent: Sent) {
+    async fn wait(
+        self,
+        ticket: Ticket,
+        mut sent: Sent,
+        isolation: Option<tokio::sync::MutexGuard<'_, ()>>,
+    ) {
         let (world, name) = (&**self.hub.world(), &self.request.name);
         let work = self.hub.observer.get().and_then(|it| it.watch_activity());
         let response = match self.hub.limits().activity_timeouts.get(name).copied() {
@@ -189,6 +216,7 @@ impl Attempt {
             }
         };
         drop(ticket);
+        drop(isolation);
         if response.as_ref().is_some_and(|response| self.is_for_another(&sent, response)) {
             return self.give_back();
         }

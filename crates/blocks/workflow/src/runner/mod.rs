@@ -110,6 +110,8 @@ pub(crate) struct Runner {
     results: Vec<NewEvent>,
     /// The activities that have come back without having begun, which is no interruption.
     given_back: BTreeSet<i32>,
+    /// The run and number of each activity that has come back without a result, since the runner last waited.
+    losses: Vec<(String, i32)>,
     /// The sessions whose claims are to be taken away.
     ended_sessions: Vec<String>,
     /// Clients' requests to start the instance.
@@ -146,6 +148,7 @@ impl Runner {
             inbox: Inbox::default(),
             results: Vec::new(),
             given_back: BTreeSet::new(),
+            losses: Vec::new(),
             ended_sessions: Vec::new(),
             start_requests: VecDeque::new(),
             creating: None,
@@ -193,7 +196,10 @@ impl Runner {
                 let Report { run, number, result, is_unknown, .. } = report;
                 self.given_back.remove(&number);
                 self.given_back.extend((is_unknown && result.is_none()).then_some(number));
-                self.results.extend(result.map(|event| NewEvent::result(event, run, is_unknown)));
+                match result {
+                    Some(event) => self.results.push(NewEvent::result(event, run, is_unknown)),
+                    None => self.losses.push((run, number)),
+                }
             }
             Signal::Ticket(ticket) => {
                 self.retries |= ticket.class.kind == Kind::Turn;
@@ -214,6 +220,7 @@ impl Runner {
         if self.loaded.is_none() && self.inbox.request.is_some() {
             return self.serve().await;
         }
+        self.pass_on_reports().await?;
         if self.creating.is_none() && self.has_start_request() {
             return self.begin().await;
         }
@@ -246,6 +253,7 @@ impl Runner {
     async fn wait(&mut self) -> bool {
         self.tickets.clear();
         self.overflowing.clear();
+        self.losses.clear();
         self.ended_sessions.clear();
         let world = Arc::clone(self.hub.world());
         let goes_on = self.record().is_some_and(|record| !record.has_ended()) && self.is_owner();

@@ -53,8 +53,13 @@ impl Runner {
         let (caller, number) = (message.requested_by.clone().unwrap_or_default(), event.event_id);
         let (slot, session) = (hub.slot(self.keys.slot), hub.session());
         let is_running = !hub.activities.in_flight(&id, &caller.run).is_empty();
+        let is_held_here = is_running || message.is_claim_inherited && self.losses.is_empty();
         let is_claimed = message.claim.as_ref().is_some_and(|claim| {
-            if Some(&claim.session) == session.as_ref() { is_running } else { !self.is_lost(claim) }
+            if Some(&claim.session) == session.as_ref() {
+                is_held_here
+            } else {
+                !self.is_lost(claim)
+            }
         });
         let Some(EventType::TaskScheduled(task)) =
             event.event_type.as_ref().filter(|_| !is_claimed)
@@ -62,6 +67,7 @@ impl Runner {
             return Ok(Next::Wait);
         };
         let is_interrupted = message.claim.is_some() && !self.given_back.contains(&number);
+        message.is_claim_inherited = false;
         message.has_begun |= is_interrupted;
         message.interruptions += u32::from(is_interrupted);
         let offer = message.offer.as_ref();

@@ -1,17 +1,19 @@
 //! Activities that their run has started and has not waited for. They run all the same, unless the instance is terminated.
 //!
 //! The history may be replaced or purged by then. So the run's last commit turns each queued activity into a request like those of
-//! other apps (`remote.rs`), and marks all its requests as wanted.
+//! other apps (`remote.rs`), and marks all its requests as wanted. So it does with a running activity, whose request inherits its
+//! claim. The end of that activity is still reported to the instance, which passes it on.
 
-use super::{Runner, save::Commit};
+use super::{Runner, Signal, save::Commit};
 use crate::{
+    activity::Report,
     history::decoded,
     read::current_record,
-    tables::{Caller, Instance, Keys, Mark, UNAWAITED},
-    turn::{self, Turn},
+    tables::{Caller, Claim, Instance, Keys, Mark, UNAWAITED},
+    turn::{self, Turn, activity_of},
 };
 use bytes::Bytes;
-use outrigger_keyspace::{Record, Snapshot, StoreFault, Write};
+use outrigger_keyspace::{Level, Record, Snapshot, StoreFault, Write};
 use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -45,14 +47,20 @@ impl Runner {
         last_events: &[HistoryEvent],
         commit: &mut Commit,
     ) -> Result<(), StoreFault> {
-        let taken = self.release_claims(&mut run, commit);
+        self.release_claims(&mut run, commit);
+        let mut unfinished = BTreeSet::from_iter(run.activities.iter().copied());
+        for new in self.inbox.events.iter().chain(&self.results).filter(|it| it.run == run.run) {
+            if let Some(number) = activity_of(&new.event) {
+                unfinished.remove(&number);
+            }
+        }
+        // An activity can still run here although its claim was taken away.
         let running = self.hub.activities.in_flight(&self.keys.instance, &run.run);
-        let mut queued = BTreeSet::from_iter(
-            run.activities
-                .iter()
-                .copied()
-                .filter(|it| !taken.contains(it) && !running.contains(it)),
-        );
+        run.claims.extend(self.hub.session().map(|session| Claim {
+            session,
+            since_us: self.hub.now_us(),
+            activities: Vec::from_iter(running),
+        }));
         let caller = Caller {
             app: self.keys.app.clone(),
             instance: self.keys.instance.clone(),
@@ -64,7 +72,7 @@ impl Runner {
             value: Mark {}.encode_record(),
             expires_at,
         };
-        commit.writes.extend(queued.iter().map(mark));
+        commit.writes.extend(unfinished.iter().map(mark));
         let turn = Turn { record: run, events: last_events.to_vec(), ..Turn::default() };
         self.with_context(|context| {
             for event in context.past.iter().map(decoded).chain(last_events.iter().cloned().map(Ok))
@@ -73,12 +81,57 @@ impl Runner {
                 let is_own = event.router.as_ref().is_none_or(|it| it.target_app_id.is_none());
                 if matches!(event.event_type, Some(EventType::TaskScheduled(_)))
                     && is_own
-                    && queued.remove(&event.event_id)
+                    && unfinished.remove(&event.event_id)
                 {
-                    commit.outgoing.push(turn::remote(context, &turn, caller.app.clone(), &event));
+                    let mut request = turn::remote(context, &turn, caller.app.clone(), &event);
+                    let claim = turn
+                        .record
+                        .claims
+                        .iter()
+                        .find(|it| it.activities.contains(&event.event_id));
+                    request.message.claim = claim.map(|it| Claim {
+                        session: it.session.clone(),
+                        since_us: it.since_us,
+                        activities: vec![event.event_id],
+                    });
+                    request.message.is_claim_inherited = claim.is_some();
+                    commit.outgoing.push(request);
                 }
             }
             Ok(())
         })
+    }
+
+    /// Tells the requests of activities that have outlived their run how those have ended.
+    pub(super) async fn pass_on_reports(&mut self) -> Result<(), StoreFault> {
+        let is_over = |run: &str| self.record().is_none_or(|it| it.has_ended() || it.run != run);
+        let results = self.inbox.events.iter().chain(&self.results);
+        let results =
+            results.filter_map(|it| Some((&it.run, activity_of(&it.event)?, Some(&it.event))));
+        let losses = self.losses.iter().map(|(run, number)| (run, *number, None));
+        let reports: Vec<Report> = results
+            .chain(losses)
+            .filter(|(run, ..)| is_over(run))
+            .map(|(run, number, result)| Report {
+                run: run.clone(),
+                number,
+                result: result.cloned(),
+                is_late: true,
+                is_unknown: false,
+            })
+            .collect();
+        if reports.is_empty() {
+            return Ok(());
+        }
+        let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
+        for report in reports {
+            let (app, instance) = self.keys.pair();
+            let request =
+                Caller { app, instance, run: report.run.clone() }.request_id(report.number);
+            if snapshot.get(&mark_of(request.clone())).await?.is_some() {
+                self.hub.signal(&request, Signal::Activity(report));
+            }
+        }
+        Ok(())
     }
 }

@@ -103,6 +103,9 @@ pub(crate) struct Message {
     /// How often it has.
     #[prost(uint32, tag = "10")]
     pub(crate) interruptions: u32,
+    /// Whether the claim was made by a run that has ended since.
+    #[prost(bool, tag = "11")]
+    pub(crate) is_claim_inherited: bool,
     /// The app whose workflow has sent the message, if that is another app.
     #[prost(string, tag = "20")]
     pub(crate) sender: String,

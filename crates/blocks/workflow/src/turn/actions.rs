@@ -285,7 +285,8 @@ impl Turn {
         record.ended_us = context.now_us;
         record.output = output;
         record.failure = failure;
-        if !Bug::StartActivitiesAfterEnd.is_planted() {
+        if !(status == OrchestrationStatus::Terminated && Bug::StartActivitiesAfterEnd.is_planted())
+        {
             record.activities.clear();
             record.remote_activities.clear();
         }
