@@ -207,7 +207,9 @@ mod tests {
     use super::{Bytes, Read, of_message, of_request};
     use prost::Message;
 
-    const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
+    fn form(uri: &str, content: &str) -> Bytes {
+        meaning(uri, ("content-type", "application/x-www-form-urlencoded"), content)
+    }
 
     fn meaning(uri: &str, (name, value): (&str, &str), content: impl AsRef<[u8]>) -> Bytes {
         let request = http::Request::post(uri).header(name, value).body(()).unwrap();
@@ -231,18 +233,14 @@ mod tests {
             ("a=1%26b=2", "a=1&b=2", false),
             ("i[][s]=a&i[][n]=2&i[][s]=b", "i[][s]=a&i[][s]=b&i[][n]=2", false),
         ] {
-            assert_eq!(
-                meaning("/", FORM, one) == meaning("/", FORM, other),
-                is_same,
-                "{one} {other}"
-            );
+            assert_eq!(form("/", one) == form("/", other), is_same, "{one} {other}");
         }
     }
 
     #[test]
     fn so_is_that_of_an_address() {
-        assert_eq!(meaning("/a%40b?x=1&y=2", FORM, ""), meaning("/a@b?y=2&x=1", FORM, ""));
-        assert_ne!(meaning("/a%2Fb", FORM, ""), meaning("/a/b", FORM, ""));
+        assert_eq!(form("/a%40b?x=1&y=2", ""), form("/a@b?y=2&x=1", ""));
+        assert_ne!(form("/a%2Fb", ""), form("/a/b", ""));
     }
 
     #[test]
@@ -251,7 +249,7 @@ mod tests {
         flate2::read::GzEncoder::new(&b"[1]"[..], flate2::Compression::fast())
             .read_to_end(&mut packed)
             .unwrap();
-        assert_eq!(meaning("/", ("content-encoding", "gzip"), packed), meaning("/", FORM, "[ 1 ]"));
+        assert_eq!(meaning("/", ("content-encoding", "gzip"), packed), form("/", "[ 1 ]"));
         let upload = |boundary, text| {
             let content = format!("--{boundary}\r\n\r\n{text}\r\n--{boundary}--\r\n");
             meaning(

@@ -69,7 +69,9 @@ impl Actions for HostActions {
                 .0
                 .upgrade()
                 .ok_or_else(|| Failure(Kind::Unavailable, "the runtime is stopping".into()))?;
-            close_undone_step(host, &attempt).await?;
+            if !close_undone_step(host, &attempt).await? {
+                return Ok(Json::NULL);
+            }
             match &attempt.task.work {
                 Work::Call { app, method, path, headers, body } => {
                     let method = method.parse().unwrap_or(Method::POST);

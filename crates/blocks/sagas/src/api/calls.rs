@@ -62,9 +62,8 @@ impl Call<'_> {
         match self.host.directory.split(&format!("{id}.{namespace}")) {
             // The other version may have it, and retries reach both.
             Some(split) if split.new.is_some() => Kind::Denied,
-            // A version that has lost may have handled an earlier attempt.
-            Some(split) if !split.losers.is_empty() => Kind::Conflict,
-            _ => Kind::Refused,
+            // It says nothing about an earlier attempt, which another version may have handled.
+            _ => Kind::Conflict,
         }
     }
 
@@ -127,14 +126,16 @@ impl Call<'_> {
 }
 
 /// If `attempt` is a compensation, fails while its step is being handled, and else keeps the step from being handled later.
-pub(super) async fn close_undone_step(host: &Host, attempt: &Attempt<'_>) -> Result<(), Failure> {
+/// Returns whether the attempt is to be made: an effect that several sagas share is compensated by the first alone.
+pub(super) async fn close_undone_step(host: &Host, attempt: &Attempt<'_>) -> Result<bool, Failure> {
     let Some(key) = attempt.task.compensates.as_deref().filter(|key| !key.is_empty()) else {
-        return Ok(());
+        return Ok(true);
     };
     // The document may have given the key its quotes.
     let key = key.trim().trim_matches('"').as_bytes();
-    if step(host, attempt, key).close(host).await.map_err(unavailable)? {
-        return Ok(());
+    let step = step(host, attempt, key);
+    if step.close(host).await.map_err(unavailable)? {
+        return Ok(!step.is_undone_by_another(host).await.map_err(unavailable)?);
     }
     Err(Failure(Kind::Unavailable, "the step that it undoes is still in progress".to_owned()))
 }
@@ -208,10 +209,11 @@ async fn outcome(app: &str, attempt: &Attempt<'_>, reply: Reply) -> Result<Json,
         kind,
         format!("{who}{app} answered {} {text:.300}", head.status.as_u16()).trim_end().to_owned(),
     );
-    let asked = head
-        .headers
-        .get(header::RETRY_AFTER)
-        .filter(|_| !head.headers.contains_key(names::IDEMPOTENCY));
+    // The runtime's own advice on a key is not the app's wish for a pause.
+    if head.headers.contains_key(names::IDEMPOTENCY) {
+        return Err(failure);
+    }
+    let asked = head.headers.get(header::RETRY_AFTER);
     let asked = asked.and_then(|it| it.to_str().ok()?.trim().parse().ok()).map(Duration::from_secs);
     Err(asked.into_iter().fold(failure, Failure::asking_for))
 }
