@@ -19,7 +19,7 @@ const WAITS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Move the calls and events of an app to a new version in steps, and back if it does worse.
+    /// Move the work of an app to a new version in steps, and back if it does worse.
     #[command(subcommand)]
     Rollout(Box<RolloutCommand>),
 }

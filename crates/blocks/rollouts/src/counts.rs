@@ -173,22 +173,33 @@ impl Counts {
         self.others.clear();
     }
 
-    /// Forgets the outcomes of one kind.
-    pub(crate) fn forget(&mut self, kind: Kind) {
-        match kind {
-            Kind::Work(kind) => self.change(Source::Work(kind), |it| *it = Outcomes::default()),
-            Kind::Events | Kind::NewTopics => {
-                self.topics
-                    .values_mut()
-                    .chain([&mut self.events])
-                    .for_each(|it| *it = Outcomes::default());
+    /// Forgets the outcomes of one kind. The topics that the old version has had tell the two kinds of events apart.
+    pub(crate) fn forget(&mut self, kind: Kind, is_old_topic: impl Fn(&u32) -> bool) {
+        if let Kind::Work(kind) = kind {
+            return self.change(Source::Work(kind), |it| *it = Outcomes::default());
+        }
+        for (topic, outcomes) in &mut self.topics {
+            if is_old_topic(topic) == (kind == Kind::Events) {
+                *outcomes = Outcomes::default();
             }
         }
+        self.events = Outcomes::sum(self.topics.values());
     }
 
     /// Forgets the work that has not ended. It is counted when it ends.
     pub(crate) fn clear_open(&mut self) {
         let named = self.topics.values_mut().chain(self.others.values_mut());
         named.chain([&mut self.calls, &mut self.events]).for_each(|it| it.open.clear());
+    }
+}
+
+#[test]
+fn forgetting_one_kind_of_events_keeps_the_other() {
+    for (kind, failures_left) in [(Kind::Events, 1), (Kind::NewTopics, 0)] {
+        let mut counts = Counts::default();
+        counts.change(Source::Event(1), |it| it.record(Wall(1), None, false));
+        counts.change(Source::Event(2), |it| it.record(Wall(1), None, true));
+        counts.forget(kind, |topic| *topic == 1);
+        assert_eq!((counts.events.count, counts.events.failed), (1, failures_left));
     }
 }

@@ -260,15 +260,19 @@ impl Judge<'_> {
         };
         let mut open = (self.age() < REPORTED_WITHIN).then_some("reports");
         let mut passed = rollout.clone();
+        let is_old_topic = |topic: &u32| {
+            rollout.baseline.topics.contains_key(topic)
+                || self.seen.old.counts.topics.contains_key(topic)
+        };
         for trial in self.trials.iter().filter(is_suspected) {
             match trial.check(self.age(), is_over) {
                 Check::Failed(worse) => return self.roll_back(worse.describe(trial.name)),
                 Check::Open => open = Some(trial.name),
                 Check::Passed => {
                     // The outcomes of the check replace those that have raised the suspicion.
-                    passed.earlier.forget(trial.kind);
+                    passed.earlier.forget(trial.kind, is_old_topic);
                     if trial.old_now.count > 0 {
-                        passed.baseline.forget(trial.kind);
+                        passed.baseline.forget(trial.kind, is_old_topic);
                     }
                     passed.checked.retain(|it| *it != trial.kind.number());
                     passed.checked.push(trial.kind.number());
