@@ -151,6 +151,6 @@ impl Block for EventsBlock {
         space: &'a Space,
         latest: Wall,
     ) -> BoxFuture<'a, Result<u64, StoreFault>> {
-        Box::pin(crate::later::repair_times(space, latest))
+        Box::pin(crate::later::repair_times(space, latest, crate::api::has_date))
     }
 }

@@ -42,15 +42,20 @@ const ADOPTION_INTERVAL: Duration = Duration::from_secs(10);
 const NEVER: Wall = Wall(u64::MAX);
 pub(crate) const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
-/// Counts the delay of the messages that were published after `latest` from now.
-pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, StoreFault> {
+/// Counts the delay of the messages that were published after `latest` from now. One whose metadata `has_date` keeps that.
+pub(crate) async fn repair_times(
+    space: &Space,
+    latest: Wall,
+    has_date: fn(&std::collections::BTreeMap<String, String>) -> bool,
+) -> Result<u64, StoreFault> {
     let message_of =
         |later: &Later| Message::decode_record(later.message.clone()).unwrap_or_default();
     let repair = |tx: &Tx, key: &(String, u64, Stamp), later: Later| {
         let (broker, due_ms, stamp) = key.clone();
         let mut message = message_of(&later);
         let now = space.now();
-        let due = now.plus(Wall(due_ms).since(Wall(message.published_at_ms)));
+        let delay = Wall(due_ms).since(Wall(message.published_at_ms));
+        let due = if has_date(&message.metadata) { Wall(due_ms) } else { now.plus(delay) };
         message.published_at_ms = now.0;
         let value = Later { message: message.encode_record(), ..later }.encode_record();
         let moved =

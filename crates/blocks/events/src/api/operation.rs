@@ -45,6 +45,15 @@ use tonic::Code;
 /// The metadata entries that delay an event.
 const DELAYS: [&str; 2] = [names::DELIVER_AT, names::DELIVER_AFTER];
 
+/// Marks an event for an external broker whose delay was given as a date.
+const WAS_DATED: &str = "outrigger-dated";
+
+/// Whether a delayed event with this metadata is due at a date, and not after some time.
+pub(crate) fn has_date(metadata: &BTreeMap<String, String>) -> bool {
+    metadata.contains_key(WAS_DATED)
+        || find_entry(metadata, names::DELIVER_AT).is_some_and(|it| !it.is_empty())
+}
+
 /// The capabilities of every pub/sub component.
 pub const CAPABILITIES: &[&str] = &["MESSAGE_TTL", "BULK_PUBSUB"];
 
@@ -525,6 +534,9 @@ impl<'a> Topic<'a> {
         delivery_options.removes =
             !delivery_options.key.is_empty() && is_empty(&data, event.as_ref());
         if self.component.broker.is_external() {
+            if has_date(&metadata) {
+                metadata.insert(WAS_DATED.to_owned(), true.to_string());
+            }
             // The external broker gets the event when it is due, and must not delay it again.
             metadata.retain(|name, _| !DELAYS.iter().any(|delay| name.eq_ignore_ascii_case(delay)));
         }
