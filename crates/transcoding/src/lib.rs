@@ -4,9 +4,12 @@
 //! to the [`Call`].
 
 mod body;
+mod built_in;
 mod call;
 mod compile;
+mod imports;
 mod json;
+mod options;
 mod parameters;
 mod route;
 mod status;
@@ -35,6 +38,8 @@ pub struct Transcoder {
 
 impl Transcoder {
     /// Compiles `proto`, with imports from its folder or the nearest one above that has them. An error names file and line.
+    ///
+    /// An import may be missing if none of its types are used.
     pub fn load(proto: &Path) -> Result<Self, String> {
         let (file, files) = compile::compile(proto)?;
         let mut routes = Vec::new();

@@ -238,7 +238,8 @@ fn errors_at_load_name_file_and_line() {
     for (text, place, cause) in [
         (with("enum Size", "enum"), "a.proto:5:", "expected"),
         (with("Item part", "Nope part"), "a.proto:7:", "Nope"),
-        (with("google/protobuf/any", "gone"), "a.proto:3:", "gone.proto"),
+        (with("google/protobuf/any", "gone"), "a.proto:8:", "not found: gone.proto"),
+        (with("api.http).get", "api.htp).get"), "a.proto:15:", "google.api.htp"),
         (with("google/protobuf/any", "broken"), "/broken.proto:2:", "expected"),
         (with("{part.name}:peek", "{part.nope}"), "a.proto:15:", "no field \"part.nope\""),
         (with("{part.name}:peek", "{name"), "a.proto:15:", "no name"),
@@ -272,4 +273,39 @@ fn files_keep_their_links_in_a_path_that_climbs() {
     std::os::unix::fs::symlink("v1", path("current")).unwrap();
     let named = [path("v1/../current/near.proto"), path("v1/../current/shop.proto")];
     assert_eq!(Transcoder::load(&named[1]).unwrap().files(), named);
+}
+
+#[test]
+fn options_and_common_messages_need_no_file() {
+    let main = b"syntax = 'proto3'; import 'acme/x.proto'; import 'google/api/annotations.proto';
+        import 'google/longrunning/operations.proto'; import 'google/type/money.proto';
+        option (x.file) = {a: {b: [1, 2]}};
+        message M {
+          option (x.message).a = 1;
+          enum E { option (x.enum) = 1; option allow_alias = true; A = 0 [(x.value) = 1]; B = 0; }
+          oneof o { option (x.oneof) = true; google.longrunning.Operation work = 1; }
+          google.type.Money price = 2 [(x.field).min = 1, json_name = 'cost'];
+        }
+        service S {
+          option (x.service) = 'a';
+          rpc Get(M) returns (M) { option (x.http) = 1; option (google.api.http).get = '/m'; }
+        }";
+    let loaded = load(&[("a.proto", main)]).unwrap();
+    let expected = r#"{"cost":{"currencyCode":"","units":"5","nanos":0}}"#;
+    assert_eq!(echo(&loaded, "GET /m?price.units=5", ""), expected);
+    assert_eq!(loaded.files().len(), 1);
+}
+
+#[test]
+fn imports_are_found_in_usual_folders_and_under_other_names() {
+    let main = b"import 'bank/coin.proto'; import 'example.com/shop/api/item.proto'; import 'deps/google/api/annotations.proto';
+        service S { rpc M(Coin) returns (Item) { option (google.api.http).get = '/m'; } }";
+    let files: [(_, &[u8]); 3] = [
+        ("api/shop.proto", main),
+        ("api/item.proto", b"message Item {}"),
+        ("third_party/bank/coin.proto", b"import 'item.proto'; message Coin {}"),
+    ];
+    let loaded = load(&files).unwrap();
+    assert_eq!(echo(&loaded, "GET /m", ""), "{}");
+    assert!(files.iter().all(|(name, _)| loaded.files().iter().any(|path| path.ends_with(name))));
 }
