@@ -18,7 +18,9 @@ impl Template {
         let bad = |cause: &str| format!("the path {text:?} {cause}");
         let mut rest = text.strip_prefix('/').ok_or_else(|| bad("does not begin with /"))?;
         let mut template = Self::default();
-        if let Some(colon) = rest.rfind(':').filter(|colon| !rest[*colon..].contains(['/', '}'])) {
+        // After a variable, the verb is all that follows and may have colons of its own.
+        let colon = rest.rfind("}:").map(|at| at + 1).or_else(|| rest.rfind(':'));
+        if let Some(colon) = colon.filter(|colon| !rest[*colon..].contains(['/', '}'])) {
             template.suffix = rest[colon..].to_owned();
             rest = &rest[..colon];
         }

@@ -309,3 +309,9 @@ fn imports_are_found_in_usual_folders_and_under_other_names() {
     assert_eq!(echo(&loaded, "GET /m", ""), "{}");
     assert!(files.iter().all(|(name, _)| loaded.files().iter().any(|path| path.ends_with(name))));
 }
+
+#[test]
+fn a_verb_may_have_colons() {
+    let shop = load(&[("a.proto", SHOP.replace(":peek", ":a:b").as_bytes())]).unwrap();
+    assert_eq!(call(&shop, "GET /items/7:a:b", "").unwrap().path, "/shop.Shop/Peek");
+}
