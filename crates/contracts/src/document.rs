@@ -2,17 +2,15 @@
 
 use crate::{
     files::{At, Files},
-    schemas::{Id, Importer, Schemas, list},
+    schemas::{Id, Importer, Schemas},
+    servers::Bases,
     typos,
 };
-use serde_json::Value;
 use std::{collections::BTreeSet, path::Path};
 
 const METHODS: [&str; 8] = ["get", "put", "post", "delete", "options", "head", "patch", "trace"];
 /// The most operations, parameters, responses and media types together, however often references repeat them.
 const ENTRIES_MAX: usize = 500_000;
-/// The most base paths of an operation.
-const BASES_MAX: usize = 64;
 
 /// Media types in lower case, and their schemas.
 pub(crate) type Content = Vec<(String, Option<Id>)>;
@@ -26,8 +24,7 @@ pub(crate) struct Operation {
     pub(crate) is_webhook: bool,
     pub(crate) is_deprecated: bool,
     pub(crate) sunset: Option<String>,
-    /// The paths of its servers, without a slash at the end.
-    pub(crate) bases: BTreeSet<String>,
+    pub(crate) bases: Bases,
     pub(crate) request: Message,
     pub(crate) responses: Vec<(String, Message)>,
     /// Each set is a way to get in: the credentials and scopes that are needed together.
@@ -169,16 +166,17 @@ impl<'a> Reader<'a> {
                 responses.push((status.to_uppercase(), self.message(response)?));
             }
         }
-        let mut servers = [at, item, self.root].into_iter().map(|it| it.get("servers"));
+        let servers = [at, item, self.root]
+            .into_iter()
+            .filter_map(|it| it.value["servers"].as_array())
+            .find(|it| !it.is_empty());
         Ok(Operation {
             method: method.to_uppercase(),
             path: path.to_owned(),
             is_webhook,
             is_deprecated: at.is("deprecated"),
             sunset: at.text("x-sunset").map(str::to_owned),
-            bases: servers
-                .find(|it| it.items().count() > 0)
-                .map_or(Ok([String::new()].into()), bases)?,
+            bases: Bases::of(servers.map_or(&[], |it| it)).map_err(crate::bounded)?,
             request,
             responses,
             security: self.security(at)?,
@@ -249,36 +247,4 @@ impl<'a> Reader<'a> {
         }
         Ok(if ways.is_empty() { vec![BTreeSet::new()] } else { ways })
     }
-}
-
-/// The paths of `servers`, for each listed or default value of their variables.
-fn bases(servers: At<'_>) -> Result<BTreeSet<String>, String> {
-    let path = |url: &str| {
-        let after_host =
-            |(_, rest): (_, &str)| rest.find('/').map_or("", |at| &rest[at..]).to_owned();
-        url.split_once("//").map_or_else(|| url.to_owned(), after_host)
-    };
-    let mut all = BTreeSet::new();
-    for server in servers.items() {
-        let url = path(server.text("url").unwrap_or_default());
-        let (texts, names) = template(&url);
-        let mut urls = vec![texts[0].to_owned()];
-        for (name, text) in names.into_iter().zip(&texts[1..]) {
-            let variable = &server.value["variables"][name];
-            let values = list(&variable["enum"]).iter().chain([&variable["default"]]);
-            let values: BTreeSet<_> = values.filter_map(Value::as_str).collect();
-            let longer =
-                urls.iter().flat_map(|url| values.iter().map(move |it| format!("{url}{it}{text}")));
-            urls = longer.take(BASES_MAX + 1).collect();
-        }
-        for url in urls {
-            let url = path(&url);
-            let segments = url.split('/').filter(|it| !matches!(*it, "" | "."));
-            all.insert(segments.flat_map(|it| ["/", it]).collect());
-        }
-        if all.len() > BASES_MAX {
-            return Err(format!("its servers have more than {BASES_MAX} base paths"));
-        }
-    }
-    Ok(if all.is_empty() { [String::new()].into() } else { all })
 }

@@ -10,6 +10,7 @@ mod document;
 mod files;
 mod media;
 mod schemas;
+mod servers;
 mod typos;
 
 pub use check::{BodyRule, Contract, Violation};

@@ -16,6 +16,8 @@ struct Route {
     names: Vec<String>,
     method: Method,
     operation: usize,
+    /// Whether its base path is not among those that the document lists.
+    is_open: bool,
 }
 
 /// Names and their decoded values.
@@ -29,7 +31,8 @@ impl Routes {
     pub(super) fn new(operations: &[Operation]) -> Self {
         let mut routes = Vec::new();
         for (index, operation) in operations.iter().enumerate() {
-            for base in &operation.bases {
+            let bases = &operation.bases;
+            for base in bases.listed.union(&bases.open) {
                 let path = format!("{base}{}", operation.path);
                 let texts = |it| template(it).0.into_iter().map(|it| decoded(it).into()).collect();
                 routes.push(Route {
@@ -37,12 +40,13 @@ impl Routes {
                     names: path.split('/').flat_map(|it| template(it).1).map(Into::into).collect(),
                     method: operation.method.parse().unwrap_or_default(),
                     operation: index,
+                    is_open: !bases.listed.contains(base),
                 });
             }
         }
         routes.sort_by_cached_key(|route| {
             let ranks = route.segments.iter().map(|it| (it.len() > 1, Reverse(it.concat().len())));
-            (ranks.collect::<Vec<_>>(), route.method != Method::HEAD)
+            (route.is_open, ranks.collect::<Vec<_>>(), route.method != Method::HEAD)
         });
         Self(routes)
     }

@@ -155,3 +155,27 @@ fn a_deep_body_under_recursive_alternatives_is_refused_quickly() {
     let body = format!("{}1{}", r#"{"a":"#.repeat(60), "}".repeat(60));
     assert_eq!(answer(&contract, POST, &body), "400 body");
 }
+
+#[test]
+fn a_server_variable_matches_any_value_unless_it_has_an_enum() {
+    for (url, variable, fits, misfit) in [
+        ("https://a.test/{id}/v1", "default: demo", "/acme/v1", "/acme/v2"),
+        ("/t/{id}", "", "/t/acme", "/t/a/b"),
+        ("/v{id}", "default: 1", "/v2", "/w2"),
+        ("/v{id}", "enum: [1, 2]", "/v2", "/v3"),
+        ("/{id}", "default: a, enum: [a, b]", "/b", "/c"),
+        ("/{id}", "default: api/v1", "/shop/v2", "/a/b/c"),
+        ("https://a.test{id}", "default: /v1", "/v2", "/a/b"),
+        ("https://{host}/{id}", "default: a", "/b", ""),
+        ("{id}/v1", "default: 'https://a.test'", "/v1", "/a/v1"),
+    ] {
+        let contract = load(&format!(
+            "openapi: 3.1.0
+servers: [{{url: '{url}', variables: {{id: {{{variable}}}}}}}]
+paths: {{'/o/{{id}}': {{get: {{parameters: [{{name: id, in: path, schema: {{type: integer}}}}]}}}}}}"
+        )).unwrap();
+        assert_eq!(answer(&contract, &format!("GET {fits}/o/7"), ""), "ok", "{url}");
+        assert_eq!(answer(&contract, &format!("GET {fits}/o/x"), ""), "400 path.id", "{url}");
+        assert_eq!(answer(&contract, &format!("GET {misfit}/o/7"), ""), "404 path", "{url}");
+    }
+}
