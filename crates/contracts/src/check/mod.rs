@@ -2,6 +2,7 @@
 
 mod body;
 mod parameters;
+mod patterns;
 mod routes;
 mod values;
 

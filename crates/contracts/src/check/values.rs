@@ -1,6 +1,6 @@
 //! Checks values against the schemas of a document, as they apply to requests.
 
-use super::Violation;
+use super::{Violation, patterns};
 use crate::schemas::{Id, Schemas, children, is_of, kind_of, list, reference};
 use jsonschema::{Draft, Validator, error::ValidationErrorKind as Kind};
 use serde_json::{Number, Value, json};
@@ -22,6 +22,7 @@ impl Values {
     pub(super) fn new(mut schemas: Schemas) -> Result<Self, String> {
         let mut all = schemas.all.clone();
         all.iter_mut().for_each(|one| for_requests(one, &schemas, &BTreeSet::new()));
+        all.iter_mut().for_each(patterns::adapt);
         for id in 0..all.len() {
             let (mut added, next) = (Vec::new(), all.len());
             hide_choices(&mut all[id], &mut added, next);

@@ -3,6 +3,7 @@
 
 mod changes;
 mod documents;
+mod patterns;
 mod requests;
 
 use outrigger_contracts::Contract;
