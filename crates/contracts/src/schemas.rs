@@ -90,10 +90,19 @@ impl<'a> Importer<'a> {
                 // Many documents have `required: true` in a member, where it means nothing.
                 "required" if !at.value.is_array() => continue,
                 _ if at.value.is_null() && keyword != "const" => continue,
+                // YAML reads the name in `[string, null]` as a value.
+                "type" if at.value.is_array() => at
+                    .items()
+                    .map(|it| if it.value.is_null() { json!("null") } else { it.value.clone() })
+                    .collect(),
                 _ if is_in(PLAIN) => at.value.clone(),
                 _ if is_in(NESTED) => self.rewrite(at)?,
-                _ if is_in(NAMED) => (at.members().map(|(name, it)| Ok((name, self.rewrite(it)?))))
-                    .collect::<Result<_, String>>()?,
+                _ if is_in(NAMED) => {
+                    // Bundlers follow a `$ref` anywhere, so split documents have one in place of all properties.
+                    let at = if at.members().count() == 1 { at.resolved()? } else { at };
+                    let members = at.members().map(|(name, it)| Ok((name, self.rewrite(it)?)));
+                    members.collect::<Result<_, String>>()?
+                }
                 _ => continue,
             };
             out.insert(keyword.to_owned(), value);

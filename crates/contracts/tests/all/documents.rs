@@ -92,3 +92,11 @@ fn a_long_chain_of_references_needs_no_stack() {
 }
 
 const _: &(dyn Send + Sync) = &None::<Contract>;
+
+#[test]
+fn properties_may_be_a_reference_and_null_needs_no_quotes() {
+    let schemas = "A: {properties: {$ref: '#/s/B'}}, B: {a: {type: [string, null]}}";
+    let contract = load(&taking("3.1.0", schemas)).unwrap();
+    assert_eq!(answer(&contract, POST, r#"{"a": null}"#), "ok");
+    assert_eq!(answer(&contract, POST, r#"{"a": 1}"#), "400 body.a");
+}
