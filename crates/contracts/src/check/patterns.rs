@@ -1,11 +1,21 @@
 //! Rewrites patterns that JavaScript takes only without its `u` flag, such as `[\w-.]`, in the validator's strict syntax.
 
 use crate::schemas::children;
+use jsonschema::{FancyRegex, PatternOptions};
 use serde_json::{Value, json};
 
 /// Letters that mean something after a backslash. Those of other dialects, such as `\h` and `\Q`, are among them: JavaScript
 /// reads them as plain letters, which would refuse the very requests that the author meant to allow.
 const ESCAPES: &str = "bBdDsSwWfnrtvkpPAzZaeEGhHKNQRVX";
+
+/// The most bytes of a compiled pattern. The default is too small for a long blob, as in `[0-9a-f]{262144}`.
+const COMPILED_MAX: usize = 64 << 20;
+/// An upper count from here on is taken as no limit. It could not be compiled, and only a string of a gibibyte reaches it.
+const ENDLESS: u64 = 1 << 30;
+
+pub(super) fn options() -> PatternOptions<FancyRegex> {
+    PatternOptions::fancy_regex().size_limit(COMPILED_MAX)
+}
 
 /// Rewrites the patterns in `schema` and in the schemas inside it.
 pub(super) fn adapt(schema: &mut Value) {
@@ -21,7 +31,12 @@ pub(super) fn adapt(schema: &mut Value) {
 
 /// A pattern that works is left alone. So is one that cannot be made to work, for the error to quote it as it was written.
 fn adapted(pattern: &str) -> String {
-    let works = |pattern: &str| jsonschema::draft202012::new(&json!({"pattern": pattern})).is_ok();
+    let works = |pattern: &str| {
+        jsonschema::options()
+            .with_pattern_options(options())
+            .build(&json!({"pattern": pattern}))
+            .is_ok()
+    };
     match Reader(pattern).strict() {
         Some(strict) if strict != pattern && !works(pattern) && works(&strict) => strict,
         _ => pattern.to_owned(),
@@ -40,7 +55,7 @@ impl Reader<'_> {
                 '\\' if self.0.starts_with(|it| matches!(it, '1'..='9')) => out.push(next),
                 '\\' => out += &self.escape()?,
                 '[' => out += &self.class()?,
-                '{' if self.is_at_count() => out += &self.braces()?,
+                '{' if self.is_at_count() => out += &self.count()?,
                 '{' | '}' | ']' => out += &literal(next),
                 _ => out.push(next),
             }
@@ -79,6 +94,16 @@ impl Reader<'_> {
         let (inner, rest) = self.0.split_once('}')?;
         self.0 = rest;
         Some(format!("{{{inner}}}"))
+    }
+
+    fn count(&mut self) -> Option<String> {
+        let count = self.braces()?;
+        Some(match count.trim_end_matches('}').split_once(',') {
+            Some((start, most)) if most.parse().is_ok_and(|it: u64| it >= ENDLESS) => {
+                format!("{start},}}")
+            }
+            _ => count,
+        })
     }
 
     /// After a backslash.

@@ -42,6 +42,7 @@ impl Values {
         let options = jsonschema::options()
             .with_draft(Draft::Draft202012)
             .offline()
+            .with_pattern_options(patterns::options())
             .should_validate_formats(true);
         let options =
             options.with_number_format("int32", below(31)).with_number_format("int64", below(63));

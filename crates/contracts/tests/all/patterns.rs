@@ -12,6 +12,7 @@ fn patterns_need_not_be_valid_in_unicode_mode() {
         (r"^{\d{2}}$", "{12}", "12"),
         (r"^[\<\>]\i$", "<i", "i"),
         (r"^a[^]$", "a\n", "a"),
+        (r"^(a|bc){2,2147483648}$", "abca", "a"),
         (r"^a|[]", "a", "b"),
         (r"^[\040-\176]$", "~", "\n"),
         (r"^[\p{L}-_]$", "\u{e9}", "1"),
@@ -29,4 +30,11 @@ fn patterns_need_not_be_valid_in_unicode_mode() {
 #[test]
 fn an_escape_of_another_dialect_is_not_taken_for_a_letter() {
     assert!(load(&taking("3.1.0", r"A: {pattern: '\Qa.b\E'}")).unwrap_err().contains("Qa.b"));
+}
+
+#[test]
+fn a_pattern_may_count_far() {
+    let contract = load(&taking("3.1.0", "A: {pattern: '^0x[0-9a-fA-F]{262144}$'}")).unwrap();
+    assert_eq!(answer(&contract, POST, &format!("\"0x{}\"", "a".repeat(262_144))), "ok");
+    assert_eq!(answer(&contract, POST, "\"0xa\""), "400 body");
 }
