@@ -255,3 +255,22 @@ async fn a_namespace_publishes_its_own_messages_and_those_stored_without_one() {
     assert_eq!(prod.1.texts(), ["prod", "unscoped"]);
     assert_eq!(default.1.texts(), ["default"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_of_the_clock_moves_delays_and_keeps_dates() {
+    let setup = Setup::new();
+    let remote = Remote::new(&setup, Duration::ZERO);
+    let broker = remote.open(&setup);
+    let due = Some(setup.world.wall().plus(100 * SECOND));
+    let mut dated = keyed("", "date", due);
+    dated.metadata.insert("date".to_owned(), String::new());
+    publish(&setup, &broker, "t", vec![keyed("", "delay", due), dated]).await;
+    setup.pass(50 * SECOND).await;
+    crate::later::repair_times(&setup.space(), Wall(0), |it| it.contains_key("date"))
+        .await
+        .unwrap();
+    setup.pass(60 * SECOND).await;
+    assert_eq!(remote.texts(), ["date"]);
+    setup.pass(60 * SECOND).await;
+    assert_eq!(remote.texts(), ["date", "delay"]);
+}

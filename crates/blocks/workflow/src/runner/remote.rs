@@ -53,14 +53,7 @@ impl Runner {
         let (caller, number) = (message.requested_by.clone().unwrap_or_default(), event.event_id);
         let (slot, session) = (hub.slot(self.keys.slot), hub.session());
         let is_running = !hub.activities.in_flight(&id, &caller.run).is_empty();
-        let is_held_here = is_running || message.is_claim_inherited && self.losses.is_empty();
-        let is_claimed = message.claim.as_ref().is_some_and(|claim| {
-            if Some(&claim.session) == session.as_ref() {
-                is_held_here
-            } else {
-                !self.is_lost(claim)
-            }
-        });
+        let is_claimed = self.is_claimed(&message, is_running);
         let Some(EventType::TaskScheduled(task)) =
             event.event_type.as_ref().filter(|_| !is_claimed)
         else {
@@ -116,6 +109,17 @@ impl Runner {
             hub.start_activity(&id, ticket, request, event.timestamp, message.interruptions);
         }
         Ok(Next::Again)
+    }
+
+    /// Whether the claim of a request still holds. `is_running` tells whether this runner has its activity in flight.
+    fn is_claimed(&self, message: &Message, is_running: bool) -> bool {
+        match &message.claim {
+            None => false,
+            Some(claim) if Some(&claim.session) == self.hub.session().as_ref() => {
+                is_running || message.is_claim_inherited && self.losses.is_empty()
+            }
+            Some(claim) => !self.is_lost(claim),
+        }
     }
 
     /// Sends the result to the caller, unless it only says that the activity is unknown here and others may know it,

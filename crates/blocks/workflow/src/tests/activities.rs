@@ -378,3 +378,57 @@ async fn an_activity_that_keeps_crashing_its_worker_fails() {
     }
     assert_eq!(crashes, 10);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_activity_that_outlives_its_run_is_repeated_only_if_it_loses_its_worker() {
+    use pb::workflow_action::WorkflowActionType as Action;
+
+    for is_lost in [false, true] {
+        let setup = Setup::new();
+        let shop = setup.app("shop");
+        let mut items = shop.connect(&[], WORKER_CONCURRENCY);
+        let workflow_status = pb::OrchestrationStatus::Completed.into();
+        let mail = Action::ScheduleTask(pb::ScheduleTaskAction {
+            name: "mail".to_owned(),
+            ..Default::default()
+        });
+        let complete = Action::CompleteWorkflow(pb::CompleteWorkflowAction {
+            workflow_status,
+            ..Default::default()
+        });
+        let mut actions = (0..).zip([mail.clone(), mail, complete]).map(|(id, action)| {
+            pb::WorkflowAction { id, router: None, workflow_action_type: Some(action) }
+        });
+        let mut turn = |count| {
+            shop.turn_done(pb::WorkflowResponse {
+                instance_id: "a".to_owned(),
+                actions: actions.by_ref().take(count).collect(),
+                ..Default::default()
+            })
+        };
+        let (started, _) =
+            tokio::join!(shop.start(start("a", "order", "")), items.next().map(|_| turn(2)));
+        started.unwrap();
+        let first = next_activity(&shop, &mut items, "a").await;
+        let second = next_activity(&shop, &mut items, "a").await;
+        shop.activity_done(first);
+        items.next().await;
+        turn(1);
+        assert_eq!(end(&shop, "a").await.0, "Completed");
+        setup.pass(60).await;
+        assert!(items.next().now_or_never().is_none());
+        if !is_lost {
+            shop.activity_done(second);
+        }
+        drop(items);
+        let ran = setup.scripted(&shop);
+        setup.pass(120).await;
+        shop.close().await;
+        let after_restart = setup.scripted(&setup.app("shop"));
+        setup.pass(120).await;
+        assert_eq!(
+            [ran, after_restart].map(|it| it.lock().unwrap().len()),
+            [usize::from(is_lost), 0]
+        );
+    }
+}
