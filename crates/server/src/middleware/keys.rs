@@ -3,15 +3,13 @@
 use super::{
     HandlerSettings, MiddlewareContext,
     provider::{document, url},
+    signing_key::SigningKey,
+    token::{GOOGLE, GOOGLE_WITHOUT_SCHEME, Header, Invalid, TENANT, Token},
 };
 use crate::errors::{Fault, catalogue};
 use arc_swap::ArcSwap;
-use jsonwebtoken::{
-    Algorithm, AlgorithmFamily, DecodingKey, Header,
-    jwk::{Jwk, PublicKeyUse},
-};
 use outrigger_calls::{ServiceUrl, without_secrets};
-use outrigger_kernel::Mono;
+use outrigger_kernel::{Mono, Wall};
 use serde::Deserialize;
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
@@ -37,8 +35,10 @@ pub(super) struct Keys {
 }
 
 /// The cached keys, and the state of their last fetch.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct CachedKeys {
+    /// The issuer as it names itself.
+    issuer: String,
     keys: Vec<SigningKey>,
     /// When the keys were last fetched, successfully or not.
     fetched_at: Option<Mono>,
@@ -46,13 +46,6 @@ pub(super) struct CachedKeys {
     unknown_key_at: Option<Mono>,
     /// Whether the last fetch failed.
     failed: bool,
-}
-
-#[derive(Clone)]
-struct SigningKey {
-    id: Option<String>,
-    algorithm: Option<Algorithm>,
-    key: DecodingKey,
 }
 
 /// The fields of an issuer's OpenID configuration that are used.
@@ -69,8 +62,11 @@ struct JwkSetBody {
 
 impl Keys {
     pub(super) fn new(issuer: &str, settings: HandlerSettings<'_>) -> Result<Self, String> {
-        let discovery =
-            format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+        let issuer = if issuer == GOOGLE_WITHOUT_SCHEME { GOOGLE } else { issuer };
+        let discovery = format!(
+            "{}/.well-known/openid-configuration",
+            issuer.trim_end_matches('/').replace(TENANT, "common")
+        );
         let named = settings.text("jwksURL").map(url).transpose()?;
         // With `jwksURL`, the issuer need not be a URL.
         let discovery = match &named {
@@ -132,64 +128,61 @@ impl Keys {
         let fetched = self.fetched(context).await;
         let fetched_at = Some(context.world.mono());
         match fetched {
-            Ok(keys) => CachedKeys { keys, fetched_at, unknown_key_at: None, failed: false },
+            Ok(keys) => CachedKeys { fetched_at, ..keys },
             Err(reason) => {
                 let issuer = without_secrets(&self.issuer);
                 tracing::warn!(issuer, reason, "keys cannot be fetched");
-                CachedKeys {
-                    keys: before.keys.clone(),
-                    fetched_at,
-                    unknown_key_at: None,
-                    failed: true,
-                }
+                CachedKeys { fetched_at, unknown_key_at: None, failed: true, ..before.clone() }
             }
         }
     }
 
-    async fn fetched(&self, context: &MiddlewareContext) -> Result<Vec<SigningKey>, String> {
+    async fn fetched(&self, context: &MiddlewareContext) -> Result<CachedKeys, String> {
+        let mut issuer = self.issuer.clone();
         let keys = match &self.url {
             Some(named) => named.clone(),
             None => {
                 let found: OpenIdConfiguration = document(context, &self.discovery).await?;
-                if found.issuer != self.issuer {
+                if !self.may_be_called(&found.issuer) {
                     return Err(format!(
                         "the discovery document names another issuer: {}",
                         found.issuer
                     ));
                 }
+                issuer = found.issuer;
                 url(&found.jwks_uri)?
             }
         };
         let set: JwkSetBody = document(context, &keys).await?;
-        Ok(set.keys.into_iter().take(KEYS_MAX).filter_map(SigningKey::read).collect())
+        let keys = set.keys.iter().take(KEYS_MAX).filter_map(SigningKey::read).collect();
+        Ok(CachedKeys { issuer, keys, ..CachedKeys::default() })
+    }
+
+    /// Whether the issuer's own document may give it this name. That of Auth0 ends in a slash, and Entra ID's for several tenants is a template.
+    fn may_be_called(&self, name: &str) -> bool {
+        let has_tenants =
+            self.issuer.split('/').any(|it| ["common", "organizations"].contains(&it));
+        name.trim_end_matches('/') == self.issuer.trim_end_matches('/')
+            || has_tenants && name.contains(TENANT)
     }
 }
 
 impl CachedKeys {
-    /// The keys that a token of this header may be signed with.
-    pub(super) fn of<'a>(&'a self, header: &'a Header) -> impl Iterator<Item = &'a DecodingKey> {
-        let fits = |key: &&SigningKey| {
-            header.kid.as_ref().is_none_or(|id| key.id.as_ref() == Some(id))
-                && key.algorithm.is_none_or(|algorithm| algorithm == header.alg)
-                && key.key.family() == header.alg.family()
-        };
-        self.keys.iter().filter(fits).map(|key| &key.key)
+    /// Checks the signature of `token`, and then its claims.
+    pub(super) fn check(
+        &self,
+        token: &Token<'_>,
+        audiences: &[String],
+        now: Wall,
+    ) -> Result<(), Invalid> {
+        let key = self.keys.iter().find(|key| key.has_signed(token)).ok_or(Invalid::Signature)?;
+        if self.issuer.contains(TENANT) && key.issuer.as_ref().is_some_and(|it| !token.is_of(it)) {
+            return Err(Invalid::Issuer);
+        }
+        token.check_claims(&self.issuer, audiences, now)
     }
 
     fn has_key_for(&self, header: &Header) -> bool {
-        self.of(header).next().is_some()
-    }
-}
-
-impl SigningKey {
-    /// Parses a signature key. `None` for keys with another use, and for types that this build cannot read.
-    fn read(value: Value) -> Option<Self> {
-        let jwk: Jwk = serde_json::from_value(value).ok()?;
-        let key = DecodingKey::from_jwk(&jwk).ok()?;
-        // A published HMAC secret proves nothing.
-        let signs = jwk.common.public_key_use.is_none_or(|usage| usage == PublicKeyUse::Signature);
-        let is_usable = signs && key.family() != AlgorithmFamily::Hmac;
-        let algorithm = jwk.common.key_algorithm.map(Algorithm::try_from).transpose().ok()?;
-        is_usable.then_some(Self { id: jwk.common.key_id, algorithm, key })
+        self.keys.iter().any(|key| key.fits(header))
     }
 }

@@ -16,8 +16,10 @@ mod provider;
 mod rate_limit;
 mod router_alias;
 mod router_checker;
+mod signing_key;
 #[cfg(test)]
 mod tests;
+mod token;
 
 use crate::{
     errors::{Fault, catalogue},
@@ -25,7 +27,7 @@ use crate::{
     problems::ListedProblem,
 };
 use bearer::Bearer;
-pub use bearer::Claims;
+pub use bearer::{Claims, cookie_values};
 pub(crate) use client_credentials::AddedToken;
 use client_credentials::ClientCredentials;
 use condition::RequestCondition;
