@@ -7,6 +7,7 @@ use super::{
     http2::Lifetime,
     idle_timeout::{IdleTimeout, with_idle_timeout},
     pool::Pool,
+    read_budget::{READ_BYTES_MAX, Share},
     stream::{CountedStream, Traffic},
 };
 use crate::{BoxError, DeferredWaker, Timeouts};
@@ -73,7 +74,10 @@ impl Http1Connection {
     ) -> Result<Box<Self>, hyper::Error> {
         let traffic = Arc::clone(io.traffic());
         let mut builder = http1::Builder::new();
-        builder.max_headers(HEADERS_MAX).max_header_size(HEAD_BYTES_MAX);
+        builder
+            .max_headers(HEADERS_MAX)
+            .max_header_size(HEAD_BYTES_MAX)
+            .max_buf_size(READ_BYTES_MAX);
         let (sender, driver) = builder.handshake(TokioIo::new(io)).await?;
         let waker = DeferredWaker::default();
         Ok(Box::new(Self {
@@ -185,6 +189,7 @@ impl Http1Connection {
 pub(super) struct RequestBody {
     pub(super) upload: Upload,
     progress: Option<Arc<Progress>>,
+    _share: Option<Share>,
 }
 
 /// How far a streamed request body got.
@@ -209,7 +214,7 @@ impl Progress {
 impl RequestBody {
     pub(super) fn new(upload: Upload) -> Self {
         let progress = matches!(upload, Upload::Stream { .. }).then(Arc::default);
-        Self { upload, progress }
+        Self { upload, _share: progress.is_some().then(Share::take), progress }
     }
 
     /// The body's progress; `None` for a body in memory.
@@ -273,6 +278,7 @@ pub(super) struct Http1Body {
     idle_timeout: IdleTimeout,
     permit: Option<Permit>,
     ended: bool,
+    _share: Share,
 }
 
 /// A response's body as it goes to the caller.
@@ -315,8 +321,17 @@ impl Http1Body {
         }
         let idle_timeout = IdleTimeout::after_response(timeouts);
         let pool = Arc::clone(pool);
-        let body =
-            Self { incoming, first, connection, traffic, pool, idle_timeout, permit, ended: false };
+        let body = Self {
+            incoming,
+            first,
+            connection,
+            traffic,
+            pool,
+            idle_timeout,
+            permit,
+            ended: false,
+            _share: Share::take(),
+        };
         ResponseBody::Streaming(Box::new(body))
     }
 

@@ -29,12 +29,26 @@ use std::{
 };
 use tokio::sync::{Notify, oneshot};
 
-/// The receive window of a stream.
-const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// The most streams on one connection. Its window is the sum of theirs, so that those whose readers stall hold up no other.
-const STREAMS_MAX: u16 = 1_024;
+/// More than the windows of all streams, so that those whose readers stall hold up no other.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 const FRAME_BYTES_MAX: u32 = 64 * 1024;
 const HEAD_BYTES_MAX: u32 = 64 * 1024;
+
+/// The flow control of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Windows {
+    /// The receive window of a stream, which is the memory that a stalled one takes.
+    stream_bytes: u32,
+    /// The number of streams from which another connection is made.
+    streams: u16,
+}
+
+impl Windows {
+    /// For one connection of a pool, which is fast over long distances too.
+    pub(super) const WIDE: Self = Self { stream_bytes: 1 << 20, streams: 100 };
+    /// For the others, which only many calls at once need.
+    pub(super) const NARROW: Self = Self { stream_bytes: 64 << 10, streams: 1_024 };
+}
 
 /// An HTTP/2 connection.
 #[derive(Clone, Debug)]
@@ -49,6 +63,7 @@ struct ConnectionState {
     activity: Arc<Activity>,
     gone: AtomicBool,
     opened: Mono,
+    windows: Windows,
     /// How many more streams the connection may start.
     left: AtomicU64,
     /// When the connection stops accepting new streams.
@@ -78,14 +93,15 @@ impl Http2Connection {
     pub(super) async fn open(
         io: CountedStream,
         lifetime: Lifetime,
+        windows: Windows,
         keep_alive: Option<KeepAlive>,
         world: &Arc<dyn World>,
     ) -> Result<Self, h2::Error> {
         let (traffic, distrusted) = (Arc::clone(io.traffic()), io.distrusted());
         let mut builder = h2::client::Builder::new();
         builder
-            .initial_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(u32::from(STREAMS_MAX) * STREAM_WINDOW_BYTES)
+            .initial_window_size(windows.stream_bytes)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
             .max_header_list_size(HEAD_BYTES_MAX)
             .enable_push(false);
@@ -96,6 +112,7 @@ impl Http2Connection {
             activity: Arc::clone(&activity),
             gone: AtomicBool::new(false),
             opened: world.mono(),
+            windows,
             left: AtomicU64::new(lifetime.exchanges),
             spent_at: lifetime.spent_at,
             used: AtomicU64::new(world.mono().0),
@@ -125,7 +142,7 @@ impl Http2Connection {
 
     /// Whether a new stream can start at once, within the peer's limit and `streams_max`.
     pub(super) fn has_room(&self, streams_max: usize) -> bool {
-        let streams_max = streams_max.min(STREAMS_MAX.into());
+        let streams_max = streams_max.min(self.windows().streams.into());
         !self.is_gone() && self.streams() < self.sender.current_max_send_streams().min(streams_max)
     }
 
@@ -133,6 +150,10 @@ impl Http2Connection {
     /// servers.
     pub(super) fn is_spent(&self, now: Mono) -> bool {
         self.state.spent_at <= now || self.state.left.load(Ordering::Relaxed) == 0
+    }
+
+    pub(super) fn windows(&self) -> Windows {
+        self.state.windows
     }
 
     pub(super) fn is_gone(&self) -> bool {

@@ -6,7 +6,7 @@ use super::{
     connector::{Address, Connected, Connector, Protocol},
     host::Host,
     http1::Http1Connection,
-    http2::{Http2Connection, Lifetime},
+    http2::{Http2Connection, Lifetime, Windows},
     keep_alive::KeepAlive,
     tls::Security,
 };
@@ -372,10 +372,18 @@ impl Pool {
         if connected.http2 {
             let (lifetime, keep_alive) =
                 (self.lifetime(connected.is_other_address), self.settings.keep_alive);
+            let has_wide =
+                lock(&self.http2).iter().any(|it| it.windows() == Windows::WIDE && !it.is_gone());
+            let windows = if has_wide { Windows::NARROW } else { Windows::WIDE };
             let connection =
-                Http2Connection::open(connected.io, lifetime, keep_alive, &self.world).await;
+                Http2Connection::open(connected.io, lifetime, windows, keep_alive, &self.world)
+                    .await;
             let connection = connection.map_err(|error| broken(error.into()))?;
-            lock(&self.http2).push(connection.clone());
+            let mut connections = lock(&self.http2);
+            // The wide one is tried first.
+            let place = if has_wide { connections.len() } else { 0 };
+            connections.insert(place, connection.clone());
+            drop(connections);
             self.sweep_later();
             return Ok(Connection::Http2(connection));
         }

@@ -167,7 +167,7 @@ impl AsyncRead for CountedStream {
             self.still_idle()?;
         }
         let before = buf.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        ready!(super::poll_read_in_budget(&mut self.stream, cx, buf))?;
         let read = buf.filled().len().saturating_sub(before);
         self.traffic.count_read(read);
         match self.closed {

@@ -111,6 +111,12 @@ impl Timeouts {
         Self { response: None, idle: Duration::MAX, stream_idle: Duration::MAX, end_by, ..self }
     }
 
+    /// The deadline for the whole call, if it has one.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Deadline> {
+        self.end_by
+    }
+
     /// The deadline for the response headers, regardless of progress.
     pub(crate) fn due(&self) -> Option<Deadline> {
         [self.answer_by, self.end_by].into_iter().flatten().min()

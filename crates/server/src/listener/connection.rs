@@ -180,12 +180,12 @@ where
 pub(super) struct TrackedBody<B> {
     body: B,
     progress: Option<Arc<ReadProgress>>,
-    _in_flight: InFlight,
+    in_flight: InFlight,
 }
 
 impl<B> TrackedBody<B> {
     fn new(body: B, in_flight: InFlight) -> Self {
-        Self { body, progress: ReadProgress::current(), _in_flight: in_flight }
+        Self { body, progress: ReadProgress::current(), in_flight }
     }
 }
 
@@ -198,9 +198,17 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let this = self.get_mut();
+        if this.in_flight.is_congested() {
+            return Poll::Pending;
+        }
         let polled = Pin::new(&mut this.body).poll_frame(cx);
-        if let Some(progress) = &this.progress {
-            progress.record_poll(polled.is_ready());
+        match (&this.progress, &polled) {
+            // HTTP/2 has its own flow control.
+            (Some(progress), _) => progress.record_poll(polled.is_ready()),
+            (None, Poll::Ready(Some(Ok(frame)))) if !this.body.is_end_stream() => {
+                this.in_flight.note_unsent(frame.data_ref().map_or(0, Bytes::len))
+            }
+            (None, _) => {}
         }
         polled
     }

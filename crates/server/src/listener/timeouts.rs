@@ -12,7 +12,7 @@
 //! read and discarded for a while (a lingering close, RFC 9112 section 9.6).
 
 use super::refused_head::replace_bare_error;
-use outrigger_calls::LazyTimer;
+use outrigger_calls::{LazyTimer, poll_read_in_budget};
 use outrigger_kernel::{Mono, World};
 use std::{
     io,
@@ -20,7 +20,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -47,6 +47,9 @@ const LINGER_MAX: Duration = Duration::from_secs(10);
 /// How much a closing connection discards at most.
 const LINGER_BYTES_MAX: usize = 32 << 20;
 
+/// From this many unsent bytes on, no more of an HTTP/1.1 response is read. hyper by itself would queue up to 16 reads.
+const UNSENT_BYTES_MAX: usize = 4 << 10;
+
 /// The start of the HTTP/2 connection preface.
 const HTTP2_START: &[u8] = b"PRI";
 
@@ -57,6 +60,8 @@ pub(super) struct RequestCount {
     ended: AtomicU64,
     /// Whether the connection has another protocol now, for which an EOF is not held back.
     is_upgraded: AtomicBool,
+    /// The bytes of response bodies that hyper has taken since the socket was last flushed.
+    unsent: AtomicUsize,
 }
 
 impl RequestCount {
@@ -72,6 +77,15 @@ impl RequestCount {
 pub(super) struct InFlight(Arc<RequestCount>);
 
 impl InFlight {
+    pub(super) fn note_unsent(&self, bytes: usize) {
+        self.0.unsent.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether the response has to wait for the socket. The connection's task is woken when that has been flushed.
+    pub(super) fn is_congested(&self) -> bool {
+        self.0.unsent.load(Ordering::Relaxed) >= UNSENT_BYTES_MAX
+    }
+
     pub(super) fn note_upgrade(&self) {
         self.0.is_upgraded.store(true, Ordering::Relaxed);
     }
@@ -283,7 +297,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
             return if this.is_gone(cx) { Poll::Ready(Ok(())) } else { Poll::Pending };
         }
         let (before, room) = (buffer.filled().len(), buffer.remaining());
-        match Pin::new(&mut this.socket).poll_read(cx, buffer) {
+        match poll_read_in_budget(&mut this.socket, cx, buffer) {
             Poll::Ready(Ok(())) => match buffer.filled().get(before..) {
                 Some(new) if !new.is_empty() => {
                     this.received(new);
@@ -341,7 +355,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
+        let this = self.get_mut();
+        let flushed = Pin::new(&mut this.socket).poll_flush(cx);
+        if flushed.is_pending() {
+            // With TLS, this is where a write stalls.
+            return this.written(cx, flushed);
+        }
+        if this.requests.unsent.swap(0, Ordering::Relaxed) >= UNSENT_BYTES_MAX {
+            cx.waker().wake_by_ref();
+        }
+        flushed
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
