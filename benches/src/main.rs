@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 47] = [
+const MEASURES: [(&str, Measure); 48] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("check", measure::check::run),
@@ -63,6 +63,7 @@ const MEASURES: [(&str, Measure); 47] = [
     ("cassandra", measure::connectors::cassandra::run),
     ("invoke", measure::invoke::run),
     ("gateway", measure::gateway::run),
+    ("slow-readers", measure::slow_readers::run),
     ("actors", measure::actors::run),
     ("hosts", measure::invoke::between_runtimes),
     ("bodies", measure::bodies::run),

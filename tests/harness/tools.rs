@@ -122,6 +122,22 @@ pub fn vault() -> Result<PathBuf> {
     installed(".tools/vault/bin/vault")
 }
 
+/// oauth2-proxy, for logins in a browser.
+///
+/// # Errors
+/// When it is not installed.
+pub fn oauth2_proxy() -> Result<PathBuf> {
+    installed(".tools/oauth2-proxy/bin/oauth2-proxy")
+}
+
+/// Pebble, a certificate authority for tests of ACME.
+///
+/// # Errors
+/// When it is not installed.
+pub fn pebble() -> Result<PathBuf> {
+    installed("/usr/bin/pebble")
+}
+
 /// A program of Kubernetes' control plane.
 ///
 /// # Errors

@@ -1,6 +1,10 @@
 //! The gateway, in a process of its own, in front of apps with theirs.
 #![cfg(test)]
 
+mod certificates;
+mod edge;
+mod logins;
+
 use crate::commands::{run, stdout_of};
 use anyhow::Result;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -46,6 +50,47 @@ pub(crate) fn guarded(name: &str, policy: &str) -> String {
     route(name, &[&rule]) + &own("RoutePolicy", name, policy)
 }
 
+/// The same with several policies.
+fn guarded_by(name: &str, policies: &[&str]) -> String {
+    let filters = (0..policies.len())
+        .map(|at| json!({"type": "ExtensionRef", "extensionRef": {"name": format!("{name}{at}")}}));
+    let rule = format!(
+        "matches: [{{path: {{value: /{name}}}}}], filters: {}, {TO_SHOP}",
+        Value::from_iter(filters)
+    );
+    let documents =
+        policies.iter().enumerate().map(|(at, it)| own("RoutePolicy", &format!("{name}{at}"), it));
+    documents.chain([route(name, &[&rule])]).collect()
+}
+
+fn endpoint(name: &str, port: u16) -> String {
+    format!(
+        "---\n{{apiVersion: dapr.io/v1alpha1, kind: HTTPEndpoint, metadata: {{name: {name}}}, spec: {{baseUrl: 'http://127.0.0.1:{port}'}}}}\n"
+    )
+}
+
+fn listeners(annotations: &Value, spec: &Value) -> String {
+    let document = json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": {"name": "g", "annotations": annotations}, "spec": spec});
+    format!("---\n{document}\n")
+}
+
+/// What curl prints, if it gets a response.
+fn curl(folder: &Folder, arguments: &str) -> Option<String> {
+    let output = Command::new("curl")
+        .args(["-s", "-m", "20", "--noproxy", "*"])
+        .args(arguments.split(' '))
+        .current_dir(folder.path())
+        .output()
+        .ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn await_problem(node: &Node, text: &str) {
+    eventually(text, || {
+        node.get("/v1.0-alpha1/problems").ok().filter(|it| it.text().contains(text))
+    });
+}
+
 fn echo(it: &Incoming) -> Reply {
     let headers: serde_json::Map<_, _> =
         it.headers.iter().map(|(name, value)| (name.clone(), json!(value))).collect();
@@ -55,6 +100,11 @@ fn echo(it: &Incoming) -> Reply {
             Reply::status(200).body(r#"{"customer": "a b", "cents": 9007199254740993123}"#)
         }
         "/orders/8" => Reply::status(404),
+        "/large" => Reply::status(200)
+            .with("content-type", "text/plain")
+            .with("etag", "\"7\"")
+            .body("tea ".repeat(250_000)),
+        "/narrow" if json!(headers).to_string().len() > 8_192 => Reply::status(431),
         "/slow" => {
             wait::poll(Duration::from_secs(3), || None::<()>);
             Reply::status(200)
@@ -193,6 +243,7 @@ fn a_route_is_one_operation_in_the_map_and_in_an_slo() -> Result<()> {
     shop.sidecar.send("PUT", "/v1.0-alpha1/slos/api", &[], slo.to_string().as_bytes())?;
     for (path, wanted) in [
         ("insight/edges?app=gateway&byOperation=true", "\"GET /api\""),
+        ("insight/edges?servedBy=gateway", "\"apps\":[{\"app\":\"gateway\""),
         ("slos/api", "\"total\":2"),
     ] {
         eventually(path, || {

@@ -37,6 +37,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         if others.is_empty() || others.iter().any(|name| name == "gateway") {
             tools::traefik()?;
         }
+        if others.is_empty() || others.iter().any(|name| name == "slow-readers") {
+            tools::caddy()?;
+        }
         if others.is_empty() || others.iter().any(|name| name == WORKFLOWS) {
             tools::temporal()?;
             let (packages, node) = tools::restate()?;

@@ -53,6 +53,7 @@ pub(crate) fn install() -> Result<()> {
     conda("vault", &["vault=2.0.1"])?;
     conda("kubernetes", &["kubernetes-server=1.34.3", "etcd=3.4.16"])?;
     conda("helm", &["kubernetes-helm=4.2.0"])?;
+    conda("oauth2-proxy", &["oauth2-proxy=7.15.1"])?;
     cargo_deny()?;
     ruff()?;
     Ok(())
@@ -139,6 +140,7 @@ fn system_packages() -> Result<()> {
         ("java", "default-jre-headless"),
         ("mvn", "maven"),
         ("faketime", "faketime"),
+        ("pebble", "pebble"),
     ]);
     if !Path::new("/usr/lib/postgresql").exists() {
         others.push("postgresql");
@@ -268,6 +270,11 @@ pub(crate) fn temporal() -> Result<()> {
 /// Traefik, for the benchmark of the gateway.
 pub(crate) fn traefik() -> Result<()> {
     conda("traefik", &["traefik=3.7.1"])
+}
+
+/// Caddy, for the benchmark of slow readers.
+pub(crate) fn caddy() -> Result<()> {
+    conda("caddy", &["caddy=2.11.2"])
 }
 
 /// The npm packages of the lock file in `folder`, under `name`.

@@ -25,7 +25,7 @@ fn route(name: &str, path: &str, (backend, policy): (&str, Option<&str>)) -> Str
 }
 
 /// A gateway with `more` routes than the three that are measured.
-fn gateway(home: &Folder, app: &Server, more: usize) -> Result<Server> {
+pub(super) fn gateway(home: &Folder, app: &Server, more: usize) -> Result<Server> {
     let url = format!("http://127.0.0.1:{}", app.port);
     let mut documents = vec![
         json!({"apiVersion": "dapr.io/v1alpha1", "kind": "HTTPEndpoint", "metadata": {"name": "plain"}, "spec": {"baseUrl": url}}).to_string(),

@@ -53,13 +53,13 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     Ok(vec![
         Figure::new("invocation at 1,000/s: added p50", time(p50))
             .beside(p50_comparison)
-            .goal("at most 2x nginx", times <= 2.0),
+            .goal("at most 1.3x nginx", times <= 1.3),
         Figure::new("invocation at 1,000/s: added p99", time(p99))
             .beside(p99_comparison)
             .goal("under 1 ms", p99 < 1e6),
         Figure::new(&format!("invocation, {FULL_LOAD} connections"), full.summary())
             .beside(format!("nginx {}; ratio {share:.2}", plain_full.summary()))
-            .goal("0.7 of nginx or more", share >= 0.7),
+            .goal("0.9 of nginx or more", share >= 0.9),
     ])
 }
 

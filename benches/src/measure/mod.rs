@@ -36,6 +36,7 @@ pub(crate) mod redrive;
 pub(crate) mod replicas;
 pub(crate) mod share;
 pub(crate) mod size;
+pub(crate) mod slow_readers;
 pub(crate) mod soak;
 pub(crate) mod spread;
 pub(crate) mod start;

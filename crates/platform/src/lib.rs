@@ -11,6 +11,7 @@
 //! | noticing that a file was removed | inotify | nothing: the caller polls |
 //! | a port that another program has on all addresses | `bind` fails | a connection is tried first |
 //! | giving up on unacknowledged TCP data | `TCP_USER_TIMEOUT` | nothing: keepalive and deadlines remain |
+//! | bounding what the kernel holds for a slow reader | `TCP_NOTSENT_LOWAT` | nothing: the send buffer bounds it |
 //! | this process's use of resources | `/proc/self` | `getrusage` and `ps` |
 //! | a clock that counts suspend | `CLOCK_BOOTTIME` | `CLOCK_MONOTONIC` |
 //! | a sync that survives a power cut | `fdatasync`, `fsync` | on macOS, `F_FULLFSYNC` |
@@ -46,6 +47,7 @@ pub use system::{
     },
     sockets::{
         FULL_BACKLOG_REFUSES, ensure_port_is_unshared, is_full_queue, limit_unacknowledged_time,
+        limit_unsent_bytes,
     },
     usage::{avoid_huge_pages, own_usage},
 };

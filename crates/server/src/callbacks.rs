@@ -50,7 +50,7 @@ impl FoldedPath {
         })
     }
 
-    /// Whether it is a callback in every app: one of Dapr's own paths, of its gRPC services, of a job or of an actor.
+    /// Whether it can be a callback in any app: one of Dapr's own paths, of its gRPC services, of a job or of an actor.
     #[must_use]
     pub fn is_reserved(&self) -> bool {
         match self.0.split_once('/') {
@@ -59,16 +59,26 @@ impl FoldedPath {
             _ => self.0.starts_with("dapr.proto."),
         }
     }
+
+    /// Whether a request for it has the very form of a callback. An app may have that handler before it has a job or hosts an actor.
+    fn has_form_of_callback(&self, method: &http::Method) -> bool {
+        match self.0.split_once('/') {
+            Some(("job", name)) => !method.is_safe() && !name.contains('/'),
+            Some(("actors", rest)) => rest.split('/').skip(2).any(|it| it == "method"),
+            _ => self.is_reserved(),
+        }
+    }
 }
 
 pub(crate) fn hide(host: &Arc<Host>) {
     let (Some(app), host) = (&host.app, Arc::downgrade(host)) else { return };
-    app.hide_callbacks(Box::new(move |path| {
-        let (host, path) = (host.upgrade()?, FoldedPath::new(path));
-        host.blocks.iter().try_fold(path.is_reserved(), |found, block| {
+    app.hide_requests(move |head| {
+        let host = host.upgrade()?;
+        let path = FoldedPath::new(head.uri.path());
+        host.blocks.iter().try_fold(path.has_form_of_callback(&head.method), |found, block| {
             Some(found || block.is_callback(&host, &path)?)
         })
-    }));
+    });
 }
 
 #[test]

@@ -10,7 +10,7 @@ use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1::{self as pb, actor_runtime::ActorRuntimeStatus};
 use outrigger_server::{
-    Block, Description, FromStore, HealthWatch, Host,
+    Block, Description, FoldedPath, FromStore, HealthWatch, Host,
     metrics::Sample,
     problems::{Apps, ListedProblem, running_apps},
     registry::forward::local_hosts,
@@ -74,6 +74,13 @@ impl Block for ActorsBlock {
                 service.actors.drain(grace).await;
             }
         })
+    }
+
+    fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
+        let may_host = || {
+            !host.settings.ask_for_actors || Service::of(host).is_none_or(|it| it.may_have_types())
+        };
+        Some(path.as_str().starts_with("actors/") && path.is_reserved() && may_host())
     }
 
     fn add_metadata(&self, host: &Host, metadata: &mut pb::GetMetadataResponse) {

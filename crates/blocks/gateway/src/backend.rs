@@ -1,11 +1,12 @@
 //! The call of a backend: a request, a gRPC call or a WebSocket.
 
 use crate::{
-    policy::Identity,
+    claims::{Shortened, is_refusal_of_head},
+    identity::Identity,
     refusal::Refusal,
     rule::{Backend, Rule},
     serve::Exchange,
-    upload,
+    upload::{self, Content},
 };
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
@@ -28,6 +29,13 @@ pub(crate) struct Forward<'a> {
     pub(crate) path: CanonicalPath,
 }
 
+/// The app's runtime refuses the other callbacks. It cannot refuse these over gRPC, where it is called through one of them.
+pub(crate) fn is_of_runtime(path: &CanonicalPath) -> bool {
+    let may_be = path.as_str().as_bytes().get(1).is_some_and(|it| b"dD%;".contains(it));
+    let folded = may_be.then(|| FoldedPath::new(path.as_str()));
+    folded.is_some_and(|it| it.is_reserved() && it.as_str().starts_with(crate::api::RUNTIME_NAME))
+}
+
 impl Forward<'_> {
     pub(crate) async fn answer(
         self,
@@ -36,28 +44,65 @@ impl Forward<'_> {
         upgrading: Option<Upgrading>,
         identity: Option<&Identity>,
     ) -> Result<Reply, Refusal> {
-        let transcoder = self
-            .rule
-            .policy
-            .as_ref()
-            .and_then(|it| it.transcoder.as_ref())
-            .filter(|_| !self.x.is_grpc);
+        let target_bytes = self.path.as_str().len() + self.head.uri.query().map_or(0, str::len);
+        let mut shortened =
+            identity.and_then(|it| Shortened::of(&self.head.headers, target_bytes, it));
+        if let Some(known) = shortened.take_if(|it| backend.head_limit.refuses(it.full_bytes)) {
+            self.head.headers = known.headers;
+        }
+        let transcoder = self.rule.policies.iter().find_map(|it| it.transcoder.as_ref());
         if let Some(composition) = &backend.composition {
             return Box::pin(composition.answer(self, identity)).await;
-        } else if let Some(transcoder) = transcoder {
+        } else if let Some(transcoder) = transcoder
+            && !self.x.is_grpc
+        {
             return Box::pin(self.transcode(transcoder, content)).await;
         } else if let Some(upgrading) = upgrading {
             return Box::pin(self.upgrade(upgrading)).await;
         }
-        // A stream of messages may be silent, and has no size.
-        let (content, ending) = if self.x.is_grpc {
-            (content, None)
+        let host = self.x.host;
+        let content = if self.x.is_grpc {
+            upload::of_messages(content, self.rule.own_body_bytes_max())
         } else {
-            upload::pass(self.x.host, self.backend, content).await?
+            upload::pass(host, self.backend, content, self.rule.body_bytes_max(host)).await?
+        };
+        let (body, whole, ending) = match content {
+            Content::Whole(whole) => (body::full(whole.clone()), Some(whole), None),
+            Content::Streamed(body, ending) => (body, None, Some(ending)),
         };
         let headers = std::mem::take(&mut self.head.headers);
-        let sent = self.send(self.call(headers, content)).await;
-        sent.map_err(|refusal| ending.and_then(|it| it.get().cloned()).unwrap_or(refusal))
+        let sent = self.send(self.call(headers, body)).await;
+        let reply =
+            sent.map_err(|refusal| ending.and_then(|it| it.get().cloned()).unwrap_or(refusal))?;
+        match shortened {
+            Some(shortened) if is_refusal_of_head(&reply) => {
+                Box::pin(self.send_shortened(backend, shortened, whole, reply)).await
+            }
+            _ => Ok(reply),
+        }
+    }
+
+    /// Repeats a request whose head the backend has `refused`, if its body is still `whole`.
+    async fn send_shortened(
+        &self,
+        backend: &Backend,
+        shortened: Shortened,
+        whole: Option<bytes::Bytes>,
+        refused: Reply,
+    ) -> Result<Reply, Refusal> {
+        let is_certain = refused.status() == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+        let reply = match whole {
+            Some(whole) => {
+                // It may hold the app's only place for a call.
+                drop(refused);
+                self.send(self.call(shortened.headers, body::full(whole))).await?
+            }
+            None => refused,
+        };
+        if is_certain || !is_refusal_of_head(&reply) {
+            backend.head_limit.note_refusal(self.backend, shortened.full_bytes);
+        }
+        Ok(reply)
     }
 
     pub(crate) fn timeouts(&self, is_stream: bool) -> Timeouts {
@@ -96,13 +141,7 @@ impl Forward<'_> {
     ) -> impl Future<Output = Result<Reply, Refusal>> + use<'a> {
         let (host, trace) = (self.x.host, &self.x.trace);
         async move {
-            // The app's runtime refuses the other callbacks. It cannot refuse these over gRPC, where it is called through one of them.
-            let may_be_own =
-                call.path.as_str().as_bytes().get(1).is_some_and(|it| b"dD%;".contains(it));
-            let folded = may_be_own.then(|| FoldedPath::new(call.path.as_str()));
-            if folded.is_some_and(|it| {
-                it.is_reserved() && it.as_str().starts_with(crate::api::RUNTIME_NAME)
-            }) {
+            if is_of_runtime(call.path) {
                 return Err(Refusal::no_route());
             }
             let reply = call.send(host, trace).await.map_err(|error| Refusal::of_call(&error))?;

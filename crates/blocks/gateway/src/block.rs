@@ -1,21 +1,18 @@
 //! The description of the block, and its part in start, reload and drain.
 
-use crate::{Gateway, api, command::Command, keys::Keys, metrics};
+use crate::{Gateway, api, command::Command, download, keys::Keys, metrics, tables::Store};
 use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
-use outrigger_server::{
-    Block, Description, Host,
-    problems::{ListedProblem, Severity},
-};
+use outrigger_server::{Block, Description, Host, problems::ListedProblem};
 use std::{
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How often the files of certificates are read.
-const CERTIFICATES_EVERY: Duration = Duration::from_secs(2);
+/// How often the files of certificates are read, and stalled responses are looked for.
+const MAINTAINED_EVERY: Duration = Duration::from_secs(2);
 
 /// The block of the gateway.
 #[derive(Debug)]
@@ -29,13 +26,13 @@ struct Running {
     stop: CancellationToken,
 }
 
-async fn reload_certificates(host: Weak<Host>) {
+async fn maintain(host: Weak<Host>) {
     while let Some(host) = host.upgrade() {
-        Gateway::among(&host.components.load())
-            .iter()
-            .flat_map(|it| it.certificates.values())
-            .for_each(|it| it.reload());
-        host.world.sleep(CERTIFICATES_EVERY).await;
+        if let Some(gateway) = Gateway::among(&host.components.load()) {
+            gateway.tls.reload(host.world.wall());
+        }
+        download::end_stalled(&host);
+        host.world.sleep(MAINTAINED_EVERY).await;
     }
 }
 
@@ -54,6 +51,7 @@ impl Block for GatewayBlock {
 
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Keys::new(space, &host.namespace));
+        host.part().get_or_init(|| Store(space.clone()));
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
@@ -68,14 +66,14 @@ impl Block for GatewayBlock {
                 let following = async move {
                     let keys =
                         futures_util::future::OptionFuture::from(keys.as_deref().map(Keys::follow));
-                    stop.run_until_cancelled(async {
-                        futures_util::join!(keys, reload_certificates(own))
-                    })
-                    .await;
+                    stop.run_until_cancelled(async { futures_util::join!(keys, maintain(own)) })
+                        .await;
                 };
                 drop(host.world.spawn("keys and certificates", Box::pin(following)));
             }
+            host.metrics.note_gateway();
             gateway.serve(host, previous.as_ref(), (serving, stop));
+            gateway.tls.keep_renewed(host, stop);
         }
         Box::pin(async {})
     }
@@ -91,25 +89,9 @@ impl Block for GatewayBlock {
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         let components = host.components.load();
-        let certificates = Gateway::among(&components).into_iter().flat_map(|it| &it.certificates);
-        let problems = certificates.filter_map(|(name, it)| {
-            let (cause, what) = (
-                it.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()?,
-                format!("the new files of the certificate {name} cannot be used"),
-            );
-            Some(
-                ListedProblem::new(
-                    Severity::Warning,
-                    "certificate-not-reloaded",
-                    &host.storage_name(),
-                    what,
-                )
-                .cause(cause)
-                .next("correct them; the old certificate stays in use"),
-            )
-        });
-        let of_tokens =
-            Gateway::among(&components).map(|it| it.table.token_problems(&host.storage_name()));
-        problems.chain(of_tokens.unwrap_or_default()).collect()
+        let Some(gateway) = Gateway::among(&components) else { return Vec::new() };
+        let app = host.storage_name();
+        [gateway.tls.problems(&app, host.world.wall()), gateway.table.policy_problems(&app)]
+            .concat()
     }
 }

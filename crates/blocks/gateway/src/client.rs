@@ -6,8 +6,8 @@ use outrigger_server::Client;
 use std::{net::IpAddr, str::FromStr};
 
 const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(crate) const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(crate) const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The beginnings of the headers that only runtimes and routes set. A client's timeout could make a backend look as if it failed.
 const OF_RUNTIMES: [&str; 5] =
     [RUNTIME_PREFIX, "outrigger-", "x-envoy-", "request-timeout", "x-request-timeout"];
@@ -53,6 +53,10 @@ impl FromStr for Network {
 }
 
 impl Network {
+    pub(crate) fn any_has(all: &[Self], address: IpAddr) -> bool {
+        all.iter().any(|it| it.has(address))
+    }
+
     fn has(self, address: IpAddr) -> bool {
         (self.start ^ bits(address)).checked_shr(self.rest).unwrap_or(0) == 0
     }
@@ -63,6 +67,8 @@ impl Network {
 pub(crate) struct Sender {
     pub(crate) address: IpAddr,
     pub(crate) is_secure: bool,
+    /// Whether the connection is that of a trusted proxy.
+    pub(crate) is_proxied: bool,
 }
 
 impl Sender {
@@ -85,6 +91,16 @@ fn begins_with_any(name: &HeaderName, all: &[&str]) -> bool {
     all.iter().any(|start| name.len() >= start.len() && start.bytes().zip(name).all(is_same))
 }
 
+/// Whether some server takes `given` for `name`.
+pub(crate) fn is_spelling_of(given: &HeaderName, name: &HeaderName) -> bool {
+    given.as_str().len() == name.as_str().len()
+        && begins_with_any(given, &[&name.as_str().replace('_', "-")])
+}
+
+pub(crate) fn is_of_runtimes(name: &HeaderName) -> bool {
+    begins_with_any(name, &OF_RUNTIMES)
+}
+
 /// Whether no client may set this header.
 pub(crate) fn is_reserved(name: &HeaderName) -> bool {
     [&OF_RUNTIMES[..], &OF_PROXIES, &OF_NOBODY].iter().any(|all| begins_with_any(name, all))
@@ -103,10 +119,10 @@ pub(crate) fn admit(
     trusted: &[Network],
     authority: &HeaderValue,
 ) -> Sender {
-    let is_trusted = |address| trusted.iter().any(|it| it.has(address));
+    let is_trusted = |address| Network::any_has(trusted, address);
     let is_proxy = is_trusted(client.address);
     remove_where(headers, |name| {
-        begins_with_any(name, &OF_RUNTIMES)
+        is_of_runtimes(name)
             || begins_with_any(name, &OF_NOBODY)
             || begins_with_any(name, &OF_PROXIES) && (!is_proxy || name.as_str().contains('_'))
     });
@@ -128,7 +144,11 @@ pub(crate) fn admit(
         .insert(FOR, HeaderValue::try_from(chain).unwrap_or(HeaderValue::from_static("unknown")));
     headers.entry(HOST).or_insert_with(|| authority.clone());
     let own = HeaderValue::from_static(if client.tls_name.is_some() { "https" } else { "http" });
-    Sender { address, is_secure: *headers.entry(PROTO).or_insert(own) == "https" }
+    Sender {
+        address,
+        is_proxied: is_proxy,
+        is_secure: *headers.entry(PROTO).or_insert(own) == "https",
+    }
 }
 
 #[test]

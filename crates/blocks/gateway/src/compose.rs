@@ -5,8 +5,8 @@ use crate::{
     backend::{Forward, RESPOND_WITHIN},
     client::remove_where,
     filters::header_value,
+    identity::Identity,
     matching::canonical,
-    policy::Identity,
     refusal::Refusal,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};

@@ -91,7 +91,11 @@ fn listed(
         },
         conditions: words.collect::<Vec<_>>().join(" "),
         route: rule.name.to_string(),
-        policy: rule.spec.filters.policy.clone(),
+        policy: rule
+            .policies
+            .iter()
+            .map(|it| it.name.clone())
+            .reduce(|all, next| format!("{all}, {next}")),
         to: to.unwrap_or_else(|| rule.backends.iter().map(weighted).collect::<Vec<_>>().join(", ")),
         origin: rule.spec.origin.to_string(),
         verdict,
@@ -194,9 +198,8 @@ impl Table {
             url.host().unwrap_or("localhost").to_ascii_lowercase(),
             url.scheme_str() == Some("https"),
         );
-        let has_scheme = |it: &&SocketAddr| {
-            self.ports[it].values().any(|it| it.listener.certificates.is_empty() != is_secure)
-        };
+        let has_scheme =
+            |it: &&SocketAddr| self.ports[it].values().any(|it| it.is_secure() == is_secure);
         let mut ports = self
             .ports
             .keys()

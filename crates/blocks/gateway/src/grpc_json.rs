@@ -96,7 +96,8 @@ impl Forward<'_> {
         transcoder: &Transcoder,
         content: Body,
     ) -> Result<Reply, Refusal> {
-        let content = upload::read(self.x.host, content).await?;
+        let content =
+            upload::read(self.x.host, content, self.rule.body_bytes_max(self.x.host)).await?;
         let call = transcoder.call(
             &self.head.method,
             self.path.as_str(),

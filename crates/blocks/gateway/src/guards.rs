@@ -108,11 +108,14 @@ fn is_part_of_its_prefix(one: &Match) -> bool {
 impl<'a> Audit<'a> {
     fn new(table: &'a Table, own: &[&'a GatewayResource], others: &[&'a GatewayResource]) -> Self {
         let all = [own, others].concat();
-        let restricts = |document: &&&GatewayResource| matches!(&document.spec, Ok(Spec::Policy(policy)) if policy.restricts());
         let mut audit = Self {
             table,
             rules: rules_of(&all).map(|written| (&written.rule.origin, written)).collect(),
-            restricting: all.iter().filter(restricts).map(|policy| &*policy.head.name).collect(),
+            restricting: all
+                .iter()
+                .filter(|it| it.restricts())
+                .map(|policy| &*policy.head.name)
+                .collect(),
             other_gateways: others
                 .iter()
                 .filter(|it| it.kind == "Gateway")
@@ -135,7 +138,7 @@ impl<'a> Audit<'a> {
             }
         }
         for written in rules_of(&all) {
-            if audit.guard_of(written.rule).is_none() {
+            if audit.guard_of(written).is_none() {
                 audit.add_open_rule(written);
             }
         }
@@ -157,12 +160,20 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// The name of the policy of `rule`, if that keeps somebody out.
-    fn guard_of<'r>(&self, rule: &'r Rule) -> Option<&'r str> {
-        let name = rule.filters.policy.as_deref()?;
-        // Another gateway may have a different policy of this name.
-        let own = self.table.named.policies.get(name).map(|policy| policy.is_restricted());
-        own.unwrap_or_else(|| self.restricting.contains(name)).then_some(name)
+    /// The names of those policies of a rule that keep somebody out.
+    fn guards_of(&self, Written { document, rule, .. }: Written<'_>) -> Vec<String> {
+        let mut names = document.rule_options(rule).policies;
+        names.retain(|name| {
+            // Another gateway may have a different policy of this name.
+            let own = self.table.named.policies.get(name).map(|policy| policy.is_restricted);
+            own.unwrap_or_else(|| self.restricting.contains(name.as_str()))
+        });
+        names
+    }
+
+    /// The same for a message; `None` for an open rule.
+    fn guard_of(&self, written: Written<'_>) -> Option<String> {
+        self.guards_of(written).into_iter().reduce(|all, next| format!("{all} and {next}"))
     }
 
     /// `filters: []` is what a template leaves of a policy that it has not filled in. It is also how some write an open rule, so
@@ -173,14 +184,14 @@ impl<'a> Audit<'a> {
             return None;
         }
         let used: BTreeSet<_> =
-            self.rules.values().filter_map(|other| self.guard_of(other.rule)).collect();
+            self.rules.values().flat_map(|other| self.guards_of(*other)).collect();
         let is_covered = rule.matches.iter().any(|one| self.is_below_open_rule(written, one));
         let has_unused_policy = self
             .table
             .named
             .policies
             .iter()
-            .any(|(name, policy)| policy.is_restricted() && !used.contains(name.as_str()));
+            .any(|(name, policy)| policy.is_restricted && !used.contains(name.as_str()));
         (has_unused_policy || is_covered).then(|| Issue {
             severity: if has_unused_policy { Severity::Error } else { Severity::Warning },
             code: codes::NOT_IN_FORCE.id,
@@ -196,8 +207,7 @@ impl<'a> Audit<'a> {
         let path = one.path.trim_start_matches('^').trim_end_matches('/');
         let ends = path.match_indices('/').map(|(end, _)| end);
         // An open rule has its own prefix among them.
-        let is_own_prefix_wider =
-            self.guard_of(written.rule).is_some() && is_part_of_its_prefix(one);
+        let is_own_prefix_wider = self.guard_of(written).is_some() && is_part_of_its_prefix(one);
         ends.chain(is_own_prefix_wider.then_some(path.len())).any(|end| {
             backends(written.rule).any(|backend| open.contains(&(backend, &path[..end])))
         })
@@ -207,8 +217,11 @@ impl<'a> Audit<'a> {
         route.parents.iter().any(|parent| self.other_gateways.contains(&*parent.gateway))
     }
 
-    fn unattached(&self, Written { document, route, rule }: Written<'_>) -> Option<Issue> {
-        let policy = self.guard_of(rule)?;
+    fn unattached(
+        &self,
+        written @ Written { document, route, rule }: Written<'_>,
+    ) -> Option<Issue> {
+        let policy = self.guard_of(written)?;
         if self.places_of_rule.contains_key(&rule.origin) || self.is_of_other_gateway(route) {
             return None;
         }
@@ -227,7 +240,7 @@ impl<'a> Audit<'a> {
 
     /// The gravest way in which a request for a path of `guarded` reaches its backend through another rule.
     fn bypass(&self, guarded: Written<'_>) -> Option<Issue> {
-        let policy = self.guard_of(guarded.rule)?;
+        let policy = self.guard_of(guarded)?;
         // A client chooses its headers and its query, so a match on those is routing and no guard.
         let matches = guarded
             .rule
@@ -276,7 +289,9 @@ impl<'a> Audit<'a> {
         place: (usize, &str),
     ) -> Option<Severity> {
         let other = *self.rules.get(&winner.rule.spec.origin)?;
-        if other.rule.filters.policy == probe.guarded.rule.filters.policy {
+        let of_other = self.guards_of(other);
+        let own = self.guards_of(probe.guarded);
+        if own.iter().all(|it| of_other.contains(it)) {
             return None;
         }
         let whereabouts = self.whereabouts(probe, other.route, place);
@@ -285,8 +300,9 @@ impl<'a> Audit<'a> {
         }
         let has_rewrite =
             other.rule.filters.path.is_some() || probe.guarded.rule.filters.path.is_some();
-        let is_plain =
-            !has_rewrite && !probe.is_one_level_of(winner) && self.guard_of(other.rule).is_none();
+        let is_plain = !has_rewrite
+            && !probe.is_one_level_of(winner)
+            && of_other.iter().all(|it| own.contains(it));
         match whereabouts {
             Whereabouts::OtherGateway => None,
             Whereabouts::Here | Whereabouts::Astray if is_plain => Some(Severity::Error),

@@ -2,7 +2,7 @@
 
 use crate::{
     api::codes,
-    policy::Identity,
+    identity::Identity,
     tables::{KEYS, StoredKey},
 };
 use arc_swap::ArcSwapOption;

@@ -1,7 +1,7 @@
 //! # The gateway: listeners and a table of routes in front of the call path
 //!
 //! ```text
-//!   client --> port --> rule --> CORS --> policy --> redirect, or: rewrite --> contract --> app, endpoint, composition, or gRPC method
+//!   client --> port --> rule --> CORS --> policies --> redirect, or: rewrite --> contract --> app, endpoint, composition, or gRPC method
 //! ```
 //!
 //! The gateway calls as an app. So discovery, mutual TLS, access lists, retries, breakers, caches, rollouts and counts are those of every call.
@@ -12,27 +12,32 @@
 //! | file | what |
 //! |---|---|
 //! | `table.rs`, `rule.rs`, `matching.rs` | the routes as they are compiled, and which rule a request gets |
-//! | `ports.rs`, `tls.rs` | listening, and certificates |
-//! | `serve.rs`, `client.rs`, `upload.rs`, `refusal.rs` | the way of a request: who has sent it, its body, and how it is refused |
-//! | `filters.rs`, `cors.rs`, `session.rs` | what a rule changes |
-//! | `policy.rs`, `keys.rs`, `guards.rs` | who may use a rule, and whether another rule lets clients around that |
-//! | `backend.rs`, `compose.rs`, `grpc_json.rs` | the calls that answer it |
+//! | `ports.rs`, `tls/` | listening, and certificates |
+//! | `serve.rs`, `client.rs`, `upload.rs`, `download.rs`, `refusal.rs` | the way of a request: who has sent it, its bodies, and how it is refused |
+//! | `filters.rs`, `cors.rs`, `session.rs`, `compression.rs` | what a rule changes |
+//! | `policy/`, `identity.rs`, `claims.rs`, `keys.rs`, `guards.rs` | who may use a rule, and whether another rule lets clients around that |
+//! | `backend.rs`, `compose.rs`, `grpc_json.rs`, `mirror.rs` | the calls that are made for it |
 #![forbid(unsafe_code)]
 
 pub mod api;
 mod backend;
 mod block;
+mod claims;
 mod client;
 mod command;
 mod compose;
+mod compression;
 mod cors;
+mod download;
 mod explain;
 mod filters;
 mod grpc_json;
 mod guards;
+mod identity;
 mod keys;
 mod matching;
 mod metrics;
+mod mirror;
 mod policy;
 mod ports;
 mod refusal;

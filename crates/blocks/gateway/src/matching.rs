@@ -188,7 +188,7 @@ impl Hosts {
         let mut folded = Self::default();
         for (host, paths) in &self.0 {
             for Entry { rule, spec, .. } in paths.all.iter().map(|entry| &**entry) {
-                let is_guarded = rule.policy.as_ref().is_some_and(|policy| policy.is_restricted());
+                let is_guarded = rule.policies.iter().any(|policy| policy.is_restricted);
                 let path = spec.path.to_ascii_lowercase();
                 if is_guarded && spec.kind != PathMatch::Regex && path != spec.path {
                     let copy = Entry::new(rule, Match { path, ..spec.clone() });

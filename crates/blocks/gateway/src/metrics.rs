@@ -1,19 +1,22 @@
 //! What is recorded of each request: metrics, a span and a line in the log.
 
+use crate::serve::Exchange;
 use http::{StatusCode, request::Parts};
 use outrigger_server::{
-    Client, Host,
+    Host,
     metrics::{LabelNames, LabelValue, of_component},
-    trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
+    trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started},
 };
 use std::sync::Arc;
 
 const ROUTE: LabelNames<1> = of_component(["route"]);
 const RESULT: LabelNames<3> = of_component(["route", "status", "code"]);
+const COPY: LabelNames<2> = of_component(["route", "result"]);
 
 outrigger_server::families! {
     requests: Counters<3> = "outrigger_gateway_requests", RESULT, "Requests of clients; code is that of a refusal by the gateway";
     latency: Histograms<1> = "outrigger_gateway_latency", ROUTE, latency_ms, "The time until a response begins, in milliseconds";
+    mirrored: Counters<2> = "outrigger_gateway_mirrored", COPY, "Copies of requests for mirrors: sent, failed or dropped";
     violations: Counters<1> = "outrigger_gateway_contract_violations", ROUTE, "Requests that break their OpenAPI document and are passed on";
 }
 
@@ -26,15 +29,27 @@ pub(crate) fn violation(host: &Host, route: &str, detail: &str) {
     tracing::info!(route, detail, "a request breaks the contract of its route");
 }
 
+pub(crate) fn mirrored(host: &Host, route: &str, result: &str) {
+    host.metrics
+        .families::<Families>()
+        .mirrored
+        .of(host.metrics.labels(), [route, result].map(LabelValue::shared))
+        .add(1);
+}
+
+/// `code` is that of a refusal by the gateway.
 pub(crate) fn served(
-    host: &Host,
-    (trace, started): (&Trace, Started),
-    (head, client): (&Parts, &Client),
-    (route, status, code): (Option<&Arc<str>>, StatusCode, Option<&'static str>),
+    x: &Exchange<'_>,
+    started: Started,
+    head: &Parts,
+    status: StatusCode,
+    code: Option<&'static str>,
 ) {
-    let (families, app, took): (&Families, _, _) =
-        (host.metrics.families(), host.metrics.labels(), started.elapsed(&*host.world));
-    let route = route.map_or("", |it| it);
+    let Exchange { host, trace, .. } = x;
+    let families: &Families = host.metrics.families();
+    let app = host.metrics.labels();
+    let took = started.elapsed(&*host.world);
+    let route = x.entry.map_or("", |it| &it.rule.name);
     families
         .requests
         .of(app, [route, status.as_str(), code.unwrap_or_default()].map(LabelValue::shared))
@@ -46,7 +61,8 @@ pub(crate) fn served(
             format!("{:032x}", trace.context.trace_id),
             u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
         );
-        tracing::info!(target: "outrigger::api", trace_id, client = %client.address, method, path, route, code = status.as_u16(), error = code, duration_us, "gateway called");
+        let request_id = x.request_id.as_ref().and_then(|(_, id)| id.to_str().ok());
+        tracing::info!(target: "outrigger::api", trace_id, request_id, client = %x.visitor.sender.address, method, path, route, code = status.as_u16(), error = code, duration_us, "gateway called");
     }
     if trace.context.sampled {
         let status_code = AttributeValue::Number(status.as_u16().into());

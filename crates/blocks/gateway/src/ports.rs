@@ -1,9 +1,6 @@
 //! [`Gateway`]: a table of routes with its ports and certificates. A reload keeps the ports that stay, so it drops no connection.
 
-use crate::{
-    Network, Table, serve,
-    tls::{self, Certificate},
-};
+use crate::{Network, Table, serve, tls::Tls};
 use http::Request;
 use outrigger_calls::Body;
 use outrigger_command::failure::{Exit, Failure};
@@ -14,7 +11,7 @@ use outrigger_server::{
 use rustls::ServerConfig;
 use std::{
     collections::BTreeMap,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
 };
@@ -37,8 +34,8 @@ pub struct GatewaySettings {
 pub struct Gateway {
     pub(crate) table: Table,
     pub(crate) settings: GatewaySettings,
-    pub(crate) certificates: BTreeMap<String, Arc<Certificate>>,
-    ports: BTreeMap<SocketAddr, (Arc<Port>, Option<Arc<ServerConfig>>)>,
+    pub(crate) tls: Tls,
+    ports: BTreeMap<SocketAddr, Arc<Port>>,
 }
 
 impl Component for Gateway {}
@@ -77,31 +74,20 @@ impl Gateway {
         settings: &GatewaySettings,
         previous: Option<&Arc<Self>>,
     ) -> Result<Self, Failure> {
-        let (mut certificates, mut ports) = (BTreeMap::new(), BTreeMap::new());
-        for name in
-            table.ports.values().flat_map(BTreeMap::values).flat_map(|it| &it.listener.certificates)
-        {
-            let known = previous.and_then(|it| it.certificates.get(name)).cloned();
-            let found = known.map_or_else(|| Certificate::load(settings.tls_dir.join(name)), Ok);
-            let failure = |why| {
-                Failure::new(
+        let tls = Tls::open(&table, &settings.tls_dir, previous.map(|it| &it.tls))?;
+        let mut ports = BTreeMap::new();
+        for address in table.ports.keys() {
+            if table.has_proxy_protocol(address) && settings.trusted_proxies.is_empty() {
+                return Err(Failure::new(
                     "OUTR-0156",
                     Exit::Usage,
-                    format!("the certificate {name} cannot be used"),
+                    "the Gateway asks for the PROXY protocol, and no proxy is trusted",
                 )
-                .why(why)
-            };
-            certificates.insert(
-                name.clone(),
-                found.map_err(|why| {
-                    failure(why).help("name the folder that has it with --tls-dir")
-                })?,
-            );
-        }
-        for (address, sites) in &table.ports {
+                .help("name the addresses of the load balancer with --trusted-proxies"));
+            }
             let port = previous
                 .and_then(|it| it.ports.get(address))
-                .map_or_else(|| bind(*address), |(port, _)| Ok(Arc::clone(port)));
+                .map_or_else(|| bind(*address), |port| Ok(Arc::clone(port)));
             let failure = |why| {
                 Failure::new(
                     "OUTR-0004",
@@ -115,9 +101,9 @@ impl Gateway {
                     "choose another port, in the Gateway resource or else with --gateway-listen",
                 )
             })?;
-            ports.insert(*address, (port, tls::configure(sites, &certificates)));
+            ports.insert(*address, port);
         }
-        Ok(Self { table, settings: settings.clone(), certificates, ports })
+        Ok(Self { table, settings: settings.clone(), tls, ports })
     }
 
     /// The gateway among `components`.
@@ -143,14 +129,14 @@ impl Gateway {
             .iter()
             .flat_map(|it| &it.ports)
             .filter(|(address, _)| !self.ports.contains_key(address));
-        gone.for_each(|(_, (port, _))| port.stop.cancel());
-        for (address, (port, tls)) in &self.ports {
+        gone.for_each(|(_, port)| port.stop.cancel());
+        for (address, port) in &self.ports {
             let Some(listener) =
                 port.listener.lock().unwrap_or_else(PoisonError::into_inner).take()
             else {
                 continue;
             };
-            tracing::info!(target: "outrigger::notice", "the gateway listens at http{}://{address}", if tls.is_some() { "s" } else { "" });
+            tracing::info!(target: "outrigger::notice", "the gateway listens at http{}://{address}", if self.tls.config(address).is_some() { "s" } else { "" });
             let (requests, own, all) = (
                 Arc::new(Served { host: Arc::clone(host), address: *address }),
                 port.stop.clone(),
@@ -170,7 +156,14 @@ impl Gateway {
 
 impl ClientRequests for Served {
     fn tls(&self) -> Option<Arc<ServerConfig>> {
-        Gateway::among(&self.host.components.load())?.ports.get(&self.address)?.1.clone()
+        Gateway::among(&self.host.components.load())?.tls.config(&self.address)
+    }
+
+    fn expects_proxy_header(&self, peer: IpAddr) -> bool {
+        Gateway::among(&self.host.components.load()).is_some_and(|it| {
+            it.table.has_proxy_protocol(&self.address)
+                && Network::any_has(&it.settings.trusted_proxies, peer)
+        })
     }
 
     fn answer(

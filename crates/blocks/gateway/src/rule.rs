@@ -1,8 +1,8 @@
 //! [`Rule`]: what happens to the requests that match, with all names resolved and all values checked.
 
 use crate::{
-    compose::Composition, cors::Cors, filters::HeaderChanges, matching::canonical, policy::Policy,
-    session::Session,
+    claims::HeadLimit, compose::Composition, cors::Cors, filters::HeaderChanges,
+    matching::canonical, policy::Policy, session::Session,
 };
 use outrigger_resources::{gateway as spec, spellings::nearest};
 use std::{collections::BTreeMap, sync::Arc};
@@ -18,7 +18,9 @@ pub(crate) struct Rule {
     pub(crate) request: HeaderChanges,
     pub(crate) response: HeaderChanges,
     pub(crate) cors: Option<Cors>,
-    pub(crate) policy: Option<Arc<Policy>>,
+    /// A request must pass all, in this order.
+    pub(crate) policies: Vec<Arc<Policy>>,
+    pub(crate) mirrors: Vec<spec::Mirror>,
     pub(crate) session: Option<Session>,
     pub(crate) backends: Vec<Backend>,
 }
@@ -27,6 +29,7 @@ pub(crate) struct Rule {
 pub(crate) struct Backend {
     pub(crate) name: String,
     pub(crate) weight: u64,
+    pub(crate) head_limit: HeadLimit,
     pub(crate) composition: Option<Arc<Composition>>,
     /// A hash of the changes to the headers of its requests, if there are any.
     pub(crate) variant: Option<u64>,
@@ -39,6 +42,8 @@ pub(crate) struct Backend {
 pub(crate) struct Named {
     pub(crate) policies: BTreeMap<String, Arc<Policy>>,
     pub(crate) compositions: BTreeMap<String, Arc<Composition>>,
+    /// Whether any listener identifies clients by certificates.
+    pub(crate) has_client_certificates: bool,
 }
 
 fn find<T>(all: &BTreeMap<String, Arc<T>>, kind: &str, name: &str) -> Result<Arc<T>, String> {
@@ -48,11 +53,35 @@ fn find<T>(all: &BTreeMap<String, Arc<T>>, kind: &str, name: &str) -> Result<Arc
     })
 }
 
+impl Named {
+    fn policies_of_rule(&self, names: &[String]) -> Result<Vec<Arc<Policy>>, String> {
+        let policies = names
+            .iter()
+            .map(|it| find(&self.policies, "RoutePolicy", it))
+            .collect::<Result<Vec<_>, _>>()?;
+        let mut before_login =
+            policies.iter().take_while(|it| !self.has_client_certificates && !it.has_login());
+        if let Some(policy) =
+            before_login.find(|it| it.spec.rate_limit.is_some_and(|it| it.is_by_subject))
+        {
+            return Err(format!(
+                "the rateLimit of {} can be by subject only with jwt, apiKey or externalAuth, in that policy or an earlier one",
+                policy.name
+            ));
+        }
+        if policies.iter().filter(|it| it.transcoder.is_some()).count() > 1 {
+            return Err("only one policy of a rule can have grpcJson".to_owned());
+        }
+        Ok(policies)
+    }
+}
+
 impl Rule {
     pub(crate) fn new(
         order: (String, usize),
         is_grpc: bool,
         spec: &spec::Rule,
+        options: spec::RuleOptions,
         named: &Named,
     ) -> Result<Self, String> {
         let filters = &spec.filters;
@@ -66,6 +95,7 @@ impl Rule {
             Ok(Backend {
                 name: it.name.clone(),
                 weight: it.weight.into(),
+                head_limit: HeadLimit::default(),
                 variant: is_changed
                     .then(|| outrigger_resilience::sticky_key(format!("{changes:?}").as_bytes())),
                 composition: it
@@ -86,11 +116,8 @@ impl Rule {
             request: HeaderChanges::new(&filters.request)?,
             response: HeaderChanges::new(&filters.response)?,
             cors: filters.cors.as_ref().map(Cors::new).transpose()?,
-            policy: filters
-                .policy
-                .as_ref()
-                .map(|it| find(&named.policies, "RoutePolicy", it))
-                .transpose()?,
+            policies: named.policies_of_rule(&options.policies)?,
+            mirrors: options.mirrors,
             session: spec
                 .session
                 .as_ref()
@@ -100,6 +127,20 @@ impl Rule {
             backends: spec.backends.iter().map(backend).collect::<Result<_, String>>()?,
             spec: spec.clone(),
         })
+    }
+
+    /// The largest body of a request.
+    pub(crate) fn body_bytes_max(&self, host: &outrigger_server::Host) -> usize {
+        self.own_body_bytes_max().unwrap_or(host.settings.max_body_bytes)
+    }
+
+    /// The same by its policies alone.
+    pub(crate) fn own_body_bytes_max(&self) -> Option<usize> {
+        self.policies
+            .iter()
+            .filter_map(|it| it.options.max_body_bytes)
+            .min()
+            .map(|it| usize::try_from(it).unwrap_or(usize::MAX))
     }
 
     /// A backend, by the weights.

@@ -4,28 +4,35 @@ use crate::{
     api::{RUNTIME_PREFIX, codes},
     backend::Forward,
     client::{self, Sender, remove_where},
-    filters,
+    compression, download, filters,
     matching::{Asked, Entry, canonical},
-    metrics,
+    metrics, mirror,
+    policy::Visitor,
     ports::Gateway,
     refusal::Refusal,
     rule::{Backend, Rule},
     session::Visit,
     table::Site,
+    tls::{self, acme::CHALLENGE_PATH},
     upload,
 };
+use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, header, request::Parts, uri::Authority,
 };
-use outrigger_calls::{Body, CanonicalPath, marks, strip_hop_by_hop};
+use outrigger_calls::{Body, CanonicalPath, body, marks, strip_hop_by_hop};
 use outrigger_resilience::sticky_key;
 use outrigger_server::{
-    Client, FoldedPath, Host, Upgrading,
+    Client, FoldedPath, Host, Upgrading, fresh_id,
     http::Reply,
     names,
     trace::{Sampling, Started, Trace},
 };
-use std::{borrow::Cow, net::SocketAddr, sync::Arc};
+use std::{borrow::Cow, net::SocketAddr, ops::ControlFlow, sync::Arc};
+
+const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("outrigger-client-certificate");
+/// The longest id of a request that is taken from a proxy.
+const REQUEST_ID_BYTES_MAX: usize = 200;
 
 /// One request.
 pub(crate) struct Exchange<'a> {
@@ -33,10 +40,13 @@ pub(crate) struct Exchange<'a> {
     pub(crate) trace: Trace,
     pub(crate) is_grpc: bool,
     /// The match that has won.
-    entry: Option<&'a Entry>,
+    pub(crate) entry: Option<&'a Entry>,
     /// The headers on which that has depended.
     varies: Vec<HeaderName>,
     session: Option<Visit<'a>>,
+    pub(crate) visitor: Visitor,
+    pub(crate) request_id: Option<(HeaderName, HeaderValue)>,
+    accepts_gzip: bool,
 }
 
 fn malformed(detail: impl ToString) -> Refusal {
@@ -103,13 +113,12 @@ pub(crate) fn choose<'a>(
             [&site.hosts, &site.folded_guards].map(|hosts| hosts.find(&folded, &mut Vec::new()));
         let other = others.into_iter().flatten().min_by_key(|other| other.precedence());
         let is_narrower = |other: &&Arc<Entry>| other.precedence() < entry.precedence();
-        let skipped = other
+        let mut guards = other
             .filter(is_narrower)
-            .and_then(|it| it.rule.policy.as_ref())
-            .filter(|it| it.is_restricted());
-        if skipped.is_some_and(|skipped| {
-            entry.rule.policy.as_ref().is_none_or(|own| !Arc::ptr_eq(own, skipped))
-        }) {
+            .into_iter()
+            .flat_map(|it| &it.rule.policies)
+            .filter(|it| it.is_restricted);
+        if guards.any(|guard| !entry.rule.policies.iter().any(|own| Arc::ptr_eq(own, guard))) {
             return Err(malformed("the path is another spelling of one that has its own route"));
         }
     }
@@ -128,7 +137,19 @@ pub(crate) async fn answer(
     let is_grpc =
         kind.strip_prefix(b"application/grpc").is_some_and(|rest| !rest.starts_with(b"-web"));
     let trace = Trace::from_headers(&*host.world, &head.headers, sampling);
-    let mut x = Exchange { host, trace, is_grpc, entry: None, varies: Vec::new(), session: None };
+    let sender = Sender { address: client.address, is_secure: false, is_proxied: false };
+    let visitor = Visitor { sender, identity: None, response_headers: Vec::new() };
+    let mut x = Exchange {
+        host,
+        trace,
+        is_grpc,
+        entry: None,
+        varies: Vec::new(),
+        session: None,
+        visitor,
+        request_id: None,
+        accepts_gzip: false,
+    };
     let origin = head.headers.get(header::ORIGIN).cloned();
     let (mut reply, code) = match x.route(gateway, (port, client), &mut head, &mut body).await {
         Ok(reply) => (reply, None),
@@ -140,9 +161,8 @@ pub(crate) async fn answer(
     if !is_grpc && !head.headers.contains_key(header::EXPECT) {
         upload::discard(&host.world, body);
     }
-    x.complete(reply.headers_mut(), origin);
-    let route = x.entry.map(|it| &it.rule.name);
-    metrics::served(host, (&x.trace, started), (&head, client), (route, reply.status(), code));
+    x.complete(&mut reply, origin);
+    metrics::served(&x, started, &head, reply.status(), code);
     reply
 }
 
@@ -154,12 +174,26 @@ impl<'a> Exchange<'a> {
         head: &mut Parts,
         body: &mut Body,
     ) -> Result<Reply, Refusal> {
+        let (authority, named) = authority(head)?;
+        let upgrading = websocket(head);
+        // First, so that `Connection` cannot name a header that the gateway sets.
+        strip_hop_by_hop(&mut head.headers);
+        let sender =
+            client::admit(&mut head.headers, client, &gateway.settings.trusted_proxies, &named);
+        self.visitor.sender = sender;
+        self.check_certificate(gateway, &port, client, &mut head.headers)?;
         if head.method == Method::CONNECT || !head.uri.path().starts_with('/') {
             return Err(malformed("the request must have a path"));
         }
-        let (path, (authority, named)) =
-            (canonical(head.uri.path()).map_err(malformed)?, authority(head)?);
-        let (name, table) = (host_name(&authority), &gateway.table);
+        let path = canonical(head.uri.path()).map_err(malformed)?;
+        let name = host_name(&authority);
+        if let Some(token) = path.as_str().strip_prefix(CHALLENGE_PATH)
+            && let Some(response) =
+                Box::pin(gateway.tls.answer_challenge(self.host, &name, token)).await
+        {
+            return Ok(Reply::new(body::full(response)));
+        }
+        let table = &gateway.table;
         let site = table.site(&port, &name).ok_or_else(Refusal::no_route)?;
         let is_of_other =
             |asked: &String| table.site(&port, asked).is_some_and(|it| !Arc::ptr_eq(it, site));
@@ -169,11 +203,6 @@ impl<'a> Exchange<'a> {
                 "the connection was made for another host",
             ));
         }
-        let upgrading = websocket(head);
-        // First, so that `Connection` cannot name a header that the gateway sets.
-        strip_hop_by_hop(&mut head.headers);
-        let sender =
-            client::admit(&mut head.headers, client, &gateway.settings.trusted_proxies, &named);
         let (query, has_policies) =
             (head.uri.query().unwrap_or_default(), !table.named.policies.is_empty());
         let asked = Asked {
@@ -188,12 +217,10 @@ impl<'a> Exchange<'a> {
             return Ok(reply);
         }
         let entry = *self.entry.insert(choose(site, &asked, &mut self.varies, has_policies)?);
-        let mut identity = None;
-        if let Some(policy) = &entry.rule.policy {
-            identity = policy.admit(self.host, head, sender).await?;
+        if let ControlFlow::Break(reply) = self.admit(&entry.rule, head).await? {
+            return Ok(reply);
         }
-        let filters = &entry.rule.spec.filters;
-        if let Some(to) = &filters.redirect {
+        if let Some(to) = &entry.rule.spec.filters.redirect {
             let path = filters::rewrite(path, &entry.spec.path, to.path.as_ref())?;
             return Ok(filters::redirect(
                 to,
@@ -202,13 +229,27 @@ impl<'a> Exchange<'a> {
                 head.uri.query(),
             ));
         }
+        self.forward(entry, head, path, named, body, upgrading).await
+    }
+
+    /// Changes a request that has passed the policies of its rule, and calls a backend. `named` is the host that the client has named.
+    async fn forward(
+        &mut self,
+        entry: &'a Entry,
+        head: &mut Parts,
+        path: CanonicalPath,
+        named: HeaderValue,
+        body: &mut Body,
+        upgrading: Option<Upgrading>,
+    ) -> Result<Reply, Refusal> {
+        let filters = &entry.rule.spec.filters;
         let path = filters::rewrite(path, &entry.spec.path, filters.path.as_ref())?;
         let named = filters
             .hostname
             .as_deref()
             .and_then(|it| HeaderValue::try_from(it).ok())
             .unwrap_or(named);
-        let backend = self.backend(&entry.rule, &mut head.headers, sender);
+        let backend = self.backend(&entry.rule, &mut head.headers, self.visitor.sender);
         let backend =
             backend.ok_or_else(|| Refusal::new(&codes::NO_BACKEND, "the route has no backend"))?;
         let variant = self.variant(backend, &head.headers);
@@ -216,13 +257,73 @@ impl<'a> Exchange<'a> {
         backend.request.apply(&mut head.headers);
         head.headers.insert(marks::GATEWAY, named);
         head.headers.extend(variant.map(|it| (marks::VARIANT, it.into())));
-        let body = self.check(entry, (head, &path), body).await?;
+        let mut body = self.check(entry, (head, &path), body).await?;
+        if upgrading.is_none() {
+            mirror::start(self, &entry.rule, head, &path, &mut body);
+        }
         let forward = Forward { x: self, rule: &entry.rule, backend: &backend.name, head, path };
-        let mut reply = forward.answer(backend, body, upgrading, identity.as_deref()).await?;
+        let mut reply =
+            forward.answer(backend, body, upgrading, self.visitor.identity.as_deref()).await?;
+        download::watch(self.host, &backend.name, reply.body_mut());
         self.session.iter_mut().for_each(|it| it.note_instance(&reply));
         remove_where(reply.headers_mut(), is_internal);
         backend.response.apply(reply.headers_mut());
         Ok(reply)
+    }
+
+    fn check_certificate(
+        &mut self,
+        gateway: &Gateway,
+        port: &SocketAddr,
+        client: &Client,
+        headers: &mut HeaderMap,
+    ) -> Result<(), Refusal> {
+        if !gateway.tls.admits(port, &client.certificates, &*self.host.world) {
+            let refusal = Refusal::new(
+                &codes::MISDIRECTED,
+                "the connection has no certificate that is accepted now",
+            );
+            return Err(refusal.header(header::CONNECTION, "close"));
+        }
+        if let Some(certificate) = client.certificates.first() {
+            self.visitor.identity = tls::holder(certificate).map(Arc::new);
+            headers.extend(
+                HeaderValue::try_from(STANDARD.encode(certificate))
+                    .map(|it| (CLIENT_CERTIFICATE, it)),
+            );
+        }
+        Ok(())
+    }
+
+    /// Passes the policies of `rule`, and tells the backend who the client is.
+    async fn admit(
+        &mut self,
+        rule: &Rule,
+        head: &mut Parts,
+    ) -> Result<ControlFlow<Reply>, Refusal> {
+        if let Some(name) = rule.policies.iter().find_map(|it| it.request_id.clone()) {
+            let is_usable = |id: &HeaderValue| {
+                self.visitor.sender.is_proxied && (1..=REQUEST_ID_BYTES_MAX).contains(&id.len())
+            };
+            let id = head
+                .headers
+                .remove(&name)
+                .filter(is_usable)
+                .or_else(|| fresh_id(&*self.host.world).try_into().ok());
+            self.request_id = id.map(|id| (name, id));
+            head.headers.extend(self.request_id.clone());
+        }
+        for policy in &rule.policies {
+            if let ControlFlow::Break(reply) =
+                policy.admit(self.host, head, &mut self.visitor).await?
+            {
+                return Ok(ControlFlow::Break(reply));
+            }
+            self.accepts_gzip |=
+                policy.options.compression.is_some() && compression::accepts_gzip(&head.headers);
+        }
+        self.visitor.identity.iter().for_each(|it| it.write_to(&mut head.headers));
+        Ok(ControlFlow::Continue(()))
     }
 
     /// What tells its response from others for the same URL: the rule's changes of headers, and the headers that chose the rule.
@@ -275,28 +376,44 @@ impl<'a> Exchange<'a> {
         request: (&Parts, &CanonicalPath),
         body: &mut Body,
     ) -> Result<Body, Refusal> {
+        let bytes_max = entry.rule.body_bytes_max(self.host);
         if !self.is_grpc {
-            upload::check_length(self.host, body)?;
+            upload::check_length(body, bytes_max)?;
         }
-        let body = std::mem::take(body);
-        let Some(policy) = entry.rule.policy.as_ref().filter(|it| it.spec.openapi.is_some()) else {
-            return Ok(body);
-        };
-        let (body, violation) = Box::pin(policy.check_contract(self.host, request, body)).await?;
-        violation.iter().for_each(|it| metrics::violation(self.host, &entry.rule.name, &it.detail));
+        let mut body = std::mem::take(body);
+        for policy in entry.rule.policies.iter().filter(|it| it.spec.openapi.is_some()) {
+            let (checked, violation) =
+                Box::pin(policy.check_contract(self.host, request, body, bytes_max)).await?;
+            violation
+                .iter()
+                .for_each(|it| metrics::violation(self.host, &entry.rule.name, &it.detail));
+            body = checked;
+        }
         Ok(body)
     }
 
-    /// The headers of every response, also of a refusal.
-    fn complete(&mut self, headers: &mut HeaderMap, origin: Option<HeaderValue>) {
+    /// What is done to every response, also to a refusal.
+    fn complete(&mut self, reply: &mut Reply, origin: Option<HeaderValue>) {
         if let Some(Entry { rule, .. }) = self.entry {
             if let Some(cors) = &rule.cors {
-                cors.apply(origin, headers);
+                cors.apply(origin, reply.headers_mut());
                 self.varies.push(header::ORIGIN);
             }
-            rule.response.apply(headers);
+            rule.response.apply(reply.headers_mut());
+            if let Some(settings) =
+                rule.policies.iter().find_map(|it| it.options.compression.as_ref())
+            {
+                compression::apply(settings, self.accepts_gzip, reply);
+            }
         }
         // After the rule's changes, which must not remove these.
+        let headers = reply.headers_mut();
+        if let Some((name, id)) = self.request_id.clone() {
+            headers.insert(name, id);
+        }
+        for (name, value) in self.visitor.response_headers.drain(..) {
+            headers.append(name, value);
+        }
         for name in self.varies.drain(..) {
             headers.append(header::VARY, name.into());
         }

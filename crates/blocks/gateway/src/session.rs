@@ -60,16 +60,10 @@ impl Session {
     /// The session of a request, which is new if it has none.
     pub(crate) fn of(&self, request: &HeaderMap, is_secure: bool, world: &dyn World) -> Visit<'_> {
         let spec::Session { name, is_header, lifetime, .. } = &self.spec;
-        let cookies = request
-            .get_all(header::COOKIE)
-            .iter()
-            .flat_map(|it| it.as_bytes().split(|it| *it == b';'));
-        let mut cookies =
-            cookies.filter_map(|it| std::str::from_utf8(it).ok()?.trim().split_once('='));
         let given = if *is_header {
             request.get(&self.issued_in).and_then(|it| it.to_str().ok())
         } else {
-            cookies.find(|(it, _)| it == name).map(|(_, value)| value)
+            outrigger_server::middleware::cookie_values(request, name).next()
         };
         let mut parts = given.filter(|it| it.len() <= 1_024).unwrap_or_default().split('~');
         let id = parts.next().unwrap_or_default();

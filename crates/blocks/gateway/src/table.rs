@@ -9,7 +9,7 @@ use crate::{
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_resources::{
     Origin,
-    gateway::{GatewayResource, Listener, Route, Spec},
+    gateway::{GatewayResource, Listener, ListenerOptions, Route, Spec},
 };
 use outrigger_server::middleware::MiddlewareContext;
 use std::{
@@ -32,6 +32,7 @@ pub struct Table {
 #[derive(Debug)]
 pub(crate) struct Site {
     pub(crate) listener: Listener,
+    pub(crate) options: ListenerOptions,
     pub(crate) hosts: Hosts,
     /// The guarded entries whose paths have capital letters, in lower case.
     pub(crate) folded_guards: Hosts,
@@ -40,6 +41,9 @@ pub(crate) struct Site {
 pub(crate) fn refused(origin: &Origin, why: impl Into<String>) -> Failure {
     Failure::new("OUTR-0156", Exit::Usage, why).at(origin).shown(origin)
 }
+
+/// A listener with its `Gateway`, unless it is the default one.
+type Declared<'a> = (Option<&'a GatewayResource>, Listener, ListenerOptions);
 
 /// A route with its entries.
 type Compiled<'a> = (&'a GatewayResource, &'a Route, Vec<Arc<Entry>>);
@@ -57,7 +61,8 @@ impl Table {
         previous: Option<&Self>,
     ) -> Result<Self, Failure> {
         let specs = || resources.iter().filter_map(|it| Some((*it, it.spec.as_ref().ok()?)));
-        let (mut table, mut names, mut listeners) = (Self::default(), BTreeSet::new(), Vec::new());
+        let mut table = Self::default();
+        let mut names = BTreeSet::new();
         for (resource @ GatewayResource { head, kind, origin, .. }, spec) in specs() {
             let (name, failed) = (head.name.clone(), |why| refused(origin, why));
             if !names.insert((*kind, &head.name)) {
@@ -66,6 +71,7 @@ impl Table {
             match spec {
                 Spec::Policy(spec) => {
                     let policy = Policy::new(
+                        resource,
                         spec,
                         context,
                         previous.and_then(|it| it.named.policies.get(&name)),
@@ -76,25 +82,10 @@ impl Table {
                 Spec::Composition(spec) => drop(
                     table.named.compositions.insert(name, Composition::new(spec).map_err(failed)?),
                 ),
-                Spec::Gateway(all) => {
-                    listeners.extend(all.iter().map(|it| (Some(resource), it.clone())))
-                }
-                Spec::Route(_) => {}
+                Spec::Gateway(_) | Spec::Route(_) => {}
             }
         }
-        if listeners.is_empty() {
-            let (name, addresses, port) = (String::new(), vec![fallback.ip()], fallback.port());
-            listeners.push((
-                None,
-                Listener {
-                    name,
-                    addresses,
-                    port,
-                    hostname: String::new(),
-                    certificates: Vec::new(),
-                },
-            ));
-        }
+        let listeners = table.listeners(resources, fallback)?;
         let routes = specs().filter_map(|(resource, spec)| {
             if let Spec::Route(route) = spec { Some((resource, route)) } else { None }
         });
@@ -102,10 +93,11 @@ impl Table {
             .map(|(it, route)| Ok((it, route, table.entries(it, route)?)))
             .collect::<Result<Vec<_>, Failure>>()?;
         let mut unused: BTreeSet<_> = routes.iter().map(|(it, ..)| &it.head.name).collect();
-        for (gateway, listener) in listeners {
+        for (gateway, listener, options) in listeners {
             let site = Arc::new(Site::new(
                 gateway.map(|it| &*it.head.name),
                 listener,
+                options,
                 &routes,
                 &mut unused,
             ));
@@ -119,6 +111,51 @@ impl Table {
         Ok(table)
     }
 
+    fn listeners<'a>(
+        &mut self,
+        resources: &[&'a GatewayResource],
+        fallback: SocketAddr,
+    ) -> Result<Vec<Declared<'a>>, Failure> {
+        let mut listeners = Vec::new();
+        for &resource in resources {
+            let Ok(Spec::Gateway(all)) = &resource.spec else { continue };
+            let name = &resource.head.name;
+            let mut options = resource.gateway_options();
+            self.notices
+                .extend(options.notices.iter().map(|it| format!("in the Gateway {name}, {it}")));
+            self.named.has_client_certificates |=
+                options.listeners.iter().any(|it| it.client_validation.is_some());
+            options.listeners.resize_with(all.len(), ListenerOptions::default);
+            listeners.extend(
+                all.iter()
+                    .zip(options.listeners)
+                    .map(|(it, options)| (Some(resource), it.clone(), options)),
+            );
+        }
+        if listeners.is_empty() {
+            let listener = Listener {
+                name: String::new(),
+                addresses: vec![fallback.ip()],
+                port: fallback.port(),
+                hostname: String::new(),
+                certificates: Vec::new(),
+            };
+            listeners.push((None, listener, ListenerOptions::default()));
+        }
+        let has_http = listeners
+            .iter()
+            .any(|(_, it, options)| it.certificates.is_empty() && options.acme.is_none());
+        if !has_http
+            && let Some((Some(gateway), ..)) = listeners.iter().find(|(.., it)| it.acme.is_some())
+        {
+            return Err(refused(
+                &gateway.origin,
+                "ACME needs a listener for HTTP too, which the authority reaches at port 80",
+            ));
+        }
+        Ok(listeners)
+    }
+
     fn entries(
         &self,
         resource: &GatewayResource,
@@ -128,8 +165,14 @@ impl Table {
         for (at, spec) in route.rules.iter().enumerate() {
             let failed = |why| refused(&spec.origin, why);
             let rule = Arc::new(
-                Rule::new((resource.head.name.clone(), at), route.is_grpc, spec, &self.named)
-                    .map_err(failed)?,
+                Rule::new(
+                    (resource.head.name.clone(), at),
+                    route.is_grpc,
+                    spec,
+                    resource.rule_options(spec),
+                    &self.named,
+                )
+                .map_err(failed)?,
             );
             for one in &spec.matches {
                 entries.push(Arc::new(Entry::new(&rule, one.clone()).map_err(failed)?));
@@ -139,15 +182,19 @@ impl Table {
     }
 
     fn listen(&mut self, site: &Arc<Site>) -> Result<(), String> {
-        let Listener { name, addresses, port, hostname, certificates } = &site.listener;
+        let Listener { name, addresses, port, hostname, .. } = &site.listener;
         let local = addresses.is_empty().then_some(Ipv4Addr::LOCALHOST.into());
         for address in addresses.iter().copied().chain(local) {
             let sites = self.ports.entry(SocketAddr::new(address, *port)).or_default();
-            if sites
-                .values()
-                .any(|it| it.listener.certificates.is_empty() != certificates.is_empty())
-            {
+            if sites.values().any(|it| it.is_secure() != site.is_secure()) {
                 return Err(format!("the port {port} has listeners for HTTP and for HTTPS"));
+            } else if sites.values().any(|it| {
+                it.options.client_validation != site.options.client_validation
+                    || it.options.has_proxy_protocol != site.options.has_proxy_protocol
+            }) {
+                return Err(format!(
+                    "the listeners of port {port} differ in client certificates or the PROXY protocol: give them a port each"
+                ));
             } else if let Some(other) = sites.insert(pattern(hostname).to_owned(), Arc::clone(site))
             {
                 return Err(format!(
@@ -159,6 +206,13 @@ impl Table {
         Ok(())
     }
 
+    pub(crate) fn has_proxy_protocol(&self, address: &SocketAddr) -> bool {
+        self.ports
+            .get(address)
+            .and_then(|sites| sites.values().next())
+            .is_some_and(|it| it.options.has_proxy_protocol)
+    }
+
     /// The listener for `host` at an address: the most specific one, whatever its routes.
     pub(crate) fn site(&self, address: &SocketAddr, host: &str) -> Option<&Arc<Site>> {
         let sites = self.ports.get(address)?;
@@ -167,9 +221,14 @@ impl Table {
 }
 
 impl Site {
+    pub(crate) fn is_secure(&self) -> bool {
+        !self.listener.certificates.is_empty() || self.options.acme.is_some()
+    }
+
     fn new<'a>(
         gateway: Option<&str>,
         listener: Listener,
+        options: ListenerOptions,
         routes: &[Compiled<'a>],
         unused: &mut BTreeSet<&'a String>,
     ) -> Self {
@@ -178,6 +237,11 @@ impl Site {
             wide == narrow || (wide.is_empty() || wide.starts_with('.')) && narrow.ends_with(wide)
         };
         for (resource, route, entries) in routes {
+            if !options.route_kinds.is_empty()
+                && !options.route_kinds.iter().any(|it| it == resource.kind)
+            {
+                continue;
+            }
             let is_attached = gateway.is_none_or(|name| {
                 route.parents.is_empty()
                     || route.parents.iter().any(|it| {
@@ -200,6 +264,6 @@ impl Site {
             }
         }
         hosts.0.values_mut().for_each(crate::matching::Paths::index);
-        Self { listener, folded_guards: hosts.folded_guards(), hosts }
+        Self { listener, options, folded_guards: hosts.folded_guards(), hosts }
     }
 }

@@ -55,14 +55,17 @@ fn too_many() -> Refusal {
 }
 
 /// Refuses a body that is known to be too large.
-pub(crate) fn check_length(host: &Host, body: &Body) -> Result<(), Refusal> {
-    (body.size_hint().lower() <= host.settings.max_body_bytes as u64)
-        .then_some(())
-        .ok_or_else(too_large)
+pub(crate) fn check_length(body: &Body, bytes_max: usize) -> Result<(), Refusal> {
+    (body.size_hint().lower() <= bytes_max as u64).then_some(()).ok_or_else(too_large)
 }
 
-fn guard(host: &Host, body: Body, place: Option<OwnedSemaphorePermit>) -> (Body, Ending) {
-    let (bytes_left, ending) = (host.settings.max_body_bytes, Ending::default());
+fn guard(
+    host: &Host,
+    body: Body,
+    bytes_left: usize,
+    place: Option<OwnedSemaphorePermit>,
+) -> (Body, Ending) {
+    let ending = Ending::default();
     let (world, timer) = (Arc::clone(&host.world), LazyTimer::default());
     let guarded = Guarded {
         body,
@@ -78,8 +81,8 @@ fn guard(host: &Host, body: Body, place: Option<OwnedSemaphorePermit>) -> (Body,
 }
 
 /// Reads all of a body.
-pub(crate) async fn read(host: &Host, body: Body) -> Result<Bytes, Refusal> {
-    let (body, ending) = guard(host, body, None);
+pub(crate) async fn read(host: &Host, body: Body, bytes_max: usize) -> Result<Bytes, Refusal> {
+    let (body, ending) = guard(host, body, bytes_max, None);
     let deadline = Deadline::after(&*host.world, Duration::from_secs(3_600));
     Box::pin(read_body(host, body, deadline)).await.map_err(|fault| {
         match (ending.get(), fault.http()) {
@@ -106,16 +109,37 @@ pub(crate) fn discard(world: &Arc<dyn World>, body: Body) {
     drop(world.spawn("unwanted body", Box::pin(reading)));
 }
 
+/// A body on its way to a backend.
+pub(crate) enum Content {
+    Whole(Bytes),
+    Streamed(Body, Ending),
+}
+
+/// The body of a gRPC call. It may be silent, and has no size unless its rule gives it one.
+pub(crate) fn of_messages(body: Body, bytes_max: Option<usize>) -> Content {
+    let ending = Ending::default();
+    let Some(bytes_max) = bytes_max else { return Content::Streamed(body, ending) };
+    let noted = Arc::clone(&ending);
+    let limited = Limited::new(body, bytes_max).map_err(move |error| {
+        if error.is::<http_body_util::LengthLimitError>() {
+            noted.get_or_init(too_large);
+        }
+        error
+    });
+    Content::Streamed(Body::new(limited), ending)
+}
+
 /// The body for `backend`.
 pub(crate) async fn pass(
     host: &Host,
     backend: &str,
     body: Body,
-) -> Result<(Body, Option<Ending>), Refusal> {
+    bytes_max: usize,
+) -> Result<Content, Refusal> {
     match body.size_hint().exact() {
-        _ if body.is_end_stream() => Ok((body, None)),
-        Some(length) if length <= REPLAY_BYTES_MAX as u64 => {
-            Ok((body::full(read(host, body).await?), None))
+        _ if body.is_end_stream() => Ok(Content::Whole(Bytes::new())),
+        Some(length) if length <= REPLAY_BYTES_MAX.min(host.settings.max_body_bytes) as u64 => {
+            Ok(Content::Whole(read(host, body, bytes_max).await?))
         }
         _ => {
             let Places(places) = host
@@ -123,8 +147,8 @@ pub(crate) async fn pass(
                 .get_or_init(|| Places(STREAMING_MAX.map(|it| Arc::new(Semaphore::new(it)))));
             let is_endpoint = host.components.load().endpoints.iter().any(|it| it == backend);
             let place = Arc::clone(&places[usize::from(is_endpoint)]).try_acquire_owned();
-            let (body, ending) = guard(host, body, Some(place.map_err(|_| too_many())?));
-            Ok((body, Some(ending)))
+            let (body, ending) = guard(host, body, bytes_max, Some(place.map_err(|_| too_many())?));
+            Ok(Content::Streamed(body, ending))
         }
     }
 }

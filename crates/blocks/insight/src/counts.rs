@@ -157,6 +157,7 @@ impl Edge {
     /// Adds the counts of `later`, and takes what it says about its store.
     pub(crate) fn merge(&mut self, later: &Self) {
         self.counts.merge(&later.counts);
+        self.is_of_gateway |= later.is_of_gateway;
         self.shared_prefix.clone_from(&later.shared_prefix);
         self.location.clone_from(&later.location);
     }

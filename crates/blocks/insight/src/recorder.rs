@@ -68,6 +68,7 @@ pub(crate) struct Recorder {
 /// The counts of one app since they were last collected.
 #[derive(Debug, Default)]
 struct Counter {
+    is_gateway: std::sync::atomic::AtomicBool,
     app: String,
     /// The edges by a key made of kind, target and operation, and a buffer in which to build such keys.
     edges: Mutex<(HashMap<String, Edge, RandomState>, String)>,
@@ -244,6 +245,10 @@ impl AppObserver {
 }
 
 impl Observer for AppObserver {
+    fn note_gateway(&self) {
+        self.1.is_gateway.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     fn observe(&self, seen: &Observation<'_>) {
         let Self(recorder, counter) = self;
         let unmatched = self.with_watched_path(seen);
@@ -288,6 +293,8 @@ impl Observer for AppObserver {
                     operation,
                     shared_prefix,
                     is_partial,
+                    is_of_gateway: seen.kind == EdgeKind::Call
+                        && counter.is_gateway.load(std::sync::atomic::Ordering::Relaxed),
                     location: seen.location.map(ToOwned::to_owned),
                     ..Edge::default()
                 };

@@ -47,6 +47,9 @@ pub(crate) struct Edge {
     /// Whether it has its name only for a failure, so that earlier successes may have been counted as `other`.
     #[prost(bool, tag = "7")]
     pub(crate) is_partial: bool,
+    /// Whether a gateway has made these calls for its clients.
+    #[prost(bool, tag = "8")]
+    pub(crate) is_of_gateway: bool,
 }
 
 /// The counts of an edge. Each outcome has a histogram of latencies, whose bounds are in `counts.rs`.

@@ -1,17 +1,20 @@
 //! The description of the block, and its part in the life of an app.
 
-use crate::{Jobs, api, command::Command};
+use crate::{Jobs, api, command::Command, tables::JOBS};
 use outrigger_command::CommandSet;
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
-    Block, Description, FromStore, HealthWatch, Host,
+    Block, Description, FoldedPath, FromStore, HealthWatch, Host,
     calls::presence::unless_on_standby,
     problems::{Apps, ListedProblem, running_apps},
 };
-use outrigger_work::Drain;
+use outrigger_work::{Drain, RETRY_DELAY};
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -45,7 +48,21 @@ impl Block for JobsBlock {
             "jobs",
             api::run_jobs(Arc::clone(host), unless_on_standby(host, health), stop.clone()),
         );
+        if host.app.is_some() {
+            let watching =
+                stop.clone().run_until_cancelled_owned(watch_for_first_job(Arc::clone(host)));
+            running
+                .tasks
+                .spawn(&*host.world, "the first job", async { watching.await.unwrap_or_default() });
+        }
         running.run_until(Some(stop.drop_guard()));
+    }
+
+    fn is_callback(&self, host: &Host, path: &FoldedPath) -> Option<bool> {
+        Some(
+            path.as_str().starts_with("job/")
+                && !Running::of(host).has_had_no_job.load(Ordering::Relaxed),
+        )
     }
 
     fn detach(&self, host: &Arc<Host>) -> BoxFuture<'static, ()> {
@@ -88,10 +105,28 @@ impl Block for JobsBlock {
     }
 }
 
+async fn watch_for_first_job(host: Arc<Host>) {
+    let Some(jobs) = host.part::<Jobs>().get() else { return };
+    let mut changes = jobs.space.watch(JOBS.range(&(jobs.app.clone(),)));
+    loop {
+        let Ok(page) = jobs.list("", None).await else {
+            host.world.sleep(RETRY_DELAY).await;
+            continue;
+        };
+        Running::of(&host).has_had_no_job.store(page.jobs.is_empty(), Ordering::Relaxed);
+        if !page.jobs.is_empty() {
+            return;
+        }
+        changes.changed().await;
+    }
+}
+
 /// The tasks that call an app for its jobs.
 #[derive(Default)]
 struct Running {
     tasks: Drain,
+    /// Whether the app is known to have had no job since it started.
+    has_had_no_job: AtomicBool,
     /// Jobs start until this is dropped.
     stop: Mutex<Option<DropGuard>>,
 }

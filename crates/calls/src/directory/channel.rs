@@ -89,6 +89,8 @@ impl fmt::Debug for ResponseHook {
 /// Tells whether the runtime itself calls the app at a path; `None` while it does not know.
 pub type CallbackTest = Box<dyn Fn(&str) -> Option<bool> + Send + Sync>;
 
+type RequestTest = Box<dyn Fn(&Parts) -> Option<bool> + Send + Sync>;
+
 /// The channel to one app instance.
 pub struct AppChannel {
     route: ArcSwap<Route>,
@@ -112,7 +114,7 @@ pub struct AppChannel {
     inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
     response_hook: OnceLock<ResponseHook>,
     unanswered_hook: OnceLock<UnansweredHook>,
-    is_callback: OnceLock<CallbackTest>,
+    is_callback: OnceLock<RequestTest>,
     watch: ArcSwapOption<Arc<dyn CallWatch>>,
     version: ArcSwap<String>,
     pub(crate) no_retry: NoRetryTraces,
@@ -413,7 +415,12 @@ impl AppChannel {
 
     /// Keeps calls from a gateway away from the paths that pass `test`. Only the first call has an effect.
     pub fn hide_callbacks(&self, test: CallbackTest) {
-        drop(self.is_callback.set(test));
+        self.hide_requests(move |head| test(head.uri.path()));
+    }
+
+    /// The same with a test that sees the whole head of a request.
+    pub fn hide_requests(&self, test: impl Fn(&Parts) -> Option<bool> + Send + Sync + 'static) {
+        drop(self.is_callback.set(Box::new(test)));
     }
 
     /// Replaces the watch of the app's invocations.
@@ -437,8 +444,8 @@ impl AppChannel {
         else {
             return Ok(None);
         };
-        let is_callback = test(head.uri.path())
-            .ok_or_else(|| CallError::Away { app: self.pool().name().to_owned() })?;
+        let is_callback =
+            test(head).ok_or_else(|| CallError::Away { app: self.pool().name().to_owned() })?;
         let refusal = || {
             Response::builder().status(404).header(marks::CALLBACK, "1").body(body::empty()).ok()
         };

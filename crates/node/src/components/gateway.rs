@@ -8,7 +8,7 @@ use crate::{
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_gateway::{Gateway, GatewaySettings, Table};
-use outrigger_resources::{Body, Issue, Origin};
+use outrigger_resources::{Body, Issue, Origin, Severity, codes, gateway::GatewayResource};
 use outrigger_server::middleware::MiddlewareContext;
 use std::{net::SocketAddr, path::Path, sync::Arc};
 
@@ -74,8 +74,38 @@ pub(crate) fn compile_routes(
             .notices
             .push("the gateway has no routes: name their folder with --resources-path".to_owned());
     }
-    let issues = table.lost_guards(&own, &others);
+    let mut issues = table.lost_guards(&own, &others);
+    issues.extend(of_other_namespaces(&own, &others, id, namespace));
     (table, issues)
+}
+
+/// The listeners and routes that the gateway skips only for their namespace. It is an error if no route is left.
+fn of_other_namespaces(
+    own: &[&GatewayResource],
+    others: &[&GatewayResource],
+    id: &str,
+    namespace: &str,
+) -> Vec<Issue> {
+    let has_routes = own.iter().any(|it| it.is_route());
+    let skipped = others
+        .iter()
+        .filter(|it| it.head.applies_to(id, None) && (it.is_route() || it.kind == "Gateway"));
+    let issue = |it: &&GatewayResource| {
+        let theirs = it.head.namespace.as_deref().unwrap_or_default();
+        Issue {
+            severity: if has_routes { Severity::Warning } else { Severity::Error },
+            code: codes::BAD_ROUTE.id,
+            origin: it.origin.clone(),
+            message: format!(
+                "the {} {} is not served: its namespace is {theirs}, and that of the gateway is {namespace}",
+                it.kind, it.head.name
+            ),
+            remedy: format!(
+                "Remove its metadata.namespace, start the gateway with --namespace {theirs}, or give it the scopes of the gateway that it is for."
+            ),
+        }
+    };
+    skipped.map(issue).collect()
 }
 
 impl Builder<'_> {

@@ -13,15 +13,19 @@ use std::{
 
 /// The documents of `old` with a guard that `new` lacks. Without a guard something is open, rather than missing.
 pub(super) fn vanished_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Resource> {
-    /// The name of an access policy, or that of a route with each of its guarded paths and methods.
-    fn guards(resource: &Resource) -> Vec<(&str, &str, Option<&str>)> {
+    /// The name of an access policy, or that of a route with each of its guarded paths and methods, once for each policy.
+    fn guards(resource: &Resource) -> Vec<(&str, &str, Option<&str>, usize)> {
         let name = resource.head().name.as_str();
         match &resource.body {
-            Body::WorkflowAccessPolicy(_) => vec![(name, "", None)],
+            Body::WorkflowAccessPolicy(_) => vec![(name, "", None, 0)],
             Body::Gateway(route) => route
                 .guarded_rules()
-                .flat_map(|rule| &rule.matches)
-                .map(|one| (name, &*one.path, one.method))
+                .flat_map(|rule| {
+                    (0..route.rule_options(rule).policies.len()).map(move |nth| (rule, nth))
+                })
+                .flat_map(|(rule, nth)| {
+                    rule.matches.iter().map(move |one| (name, &*one.path, one.method, nth))
+                })
                 .collect(),
             _ => Vec::new(),
         }

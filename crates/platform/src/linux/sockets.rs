@@ -27,3 +27,11 @@ pub fn ensure_port_is_unshared(_address: SocketAddr) -> io::Result<()> {
 pub fn limit_unacknowledged_time(socket: &SockRef<'_>, limit: Duration) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(limit))
 }
+
+/// Makes writes to a TCP socket wait while the kernel holds `bytes` that it has not sent yet, where the system can do that.
+///
+/// # Errors
+/// If the connection has ended.
+pub fn limit_unsent_bytes(socket: &socket2::Socket, bytes: u32) -> std::io::Result<()> {
+    socket.set_tcp_notsent_lowat(bytes)
+}

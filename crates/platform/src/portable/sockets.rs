@@ -46,3 +46,11 @@ pub fn ensure_port_is_unshared(address: SocketAddr) -> io::Result<()> {
 pub fn limit_unacknowledged_time(_socket: &SockRef<'_>, _limit: Duration) -> io::Result<()> {
     Ok(())
 }
+
+/// Makes writes to a TCP socket wait while the kernel holds `bytes` that it has not sent yet, where the system can do that.
+///
+/// # Errors
+/// If the connection has ended.
+pub fn limit_unsent_bytes(_socket: &socket2::Socket, _bytes: u32) -> std::io::Result<()> {
+    Ok(())
+}

@@ -1,15 +1,16 @@
 //! The filters of a rule or a backend.
 
-use super::{OWN_GROUP, each, hostname, one_of, section, wrong};
+use super::{Backend, Mirror, OWN_GROUP, RuleOptions, each, hostname, one_of, section, wrong};
 use crate::fields::{Fields, Report};
 
 /// The type of each filter, and the field with its settings. A backend can have the first two.
-const TYPES: [(&str, &str); 6] = [
+const TYPES: [(&str, &str); 7] = [
     ("RequestHeaderModifier", "requestHeaderModifier"),
     ("ResponseHeaderModifier", "responseHeaderModifier"),
     ("RequestRedirect", "requestRedirect"),
     ("URLRewrite", "urlRewrite"),
     ("CORS", "cors"),
+    ("RequestMirror", "requestMirror"),
     ("ExtensionRef", "extensionRef"),
 ];
 
@@ -28,7 +29,7 @@ pub struct Filters {
     pub path: Option<NewPath>,
     /// What pages of other origins may do.
     pub cors: Option<Cors>,
-    /// The name of the `RoutePolicy`.
+    /// The name of the first `RoutePolicy`.
     pub policy: Option<String>,
     /// Whether they are written as `filters: []`.
     pub is_empty_list: bool,
@@ -87,9 +88,17 @@ pub struct Cors {
 }
 
 impl Filters {
-    pub(super) fn read(report: &mut Report, owner: &mut Fields<'_>, is_of_rule: bool) -> Self {
-        let (mut all, mut seen) = (Self::default(), Vec::new());
-        let types = &TYPES[..if is_of_rule { TYPES.len() } else { 2 }];
+    /// Only a rule has `options`. They get its mirrors, and its policies after the first.
+    pub(super) fn read(
+        report: &mut Report,
+        owner: &mut Fields<'_>,
+        options: Option<&mut RuleOptions>,
+    ) -> Self {
+        let mut all = Self::default();
+        let mut seen = Vec::new();
+        let types = &TYPES[..if options.is_some() { TYPES.len() } else { 2 }];
+        let mut unused = RuleOptions::default();
+        let options = options.unwrap_or(&mut unused);
         each(report, owner, "filters", |report, filter| {
             let Some(field) = filter.choice(report, "type", types) else {
                 if !filter.has("type") {
@@ -97,11 +106,13 @@ impl Filters {
                 }
                 return;
             };
-            if seen.contains(&field) {
+            if seen.contains(&field) && !["extensionRef", "requestMirror"].contains(&field) {
                 wrong(report, filter, "type", "is that of an earlier filter: join the two");
             }
             seen.push(field);
-            if section(report, filter, field, |report, it| all.add(report, it, field)).is_none() {
+            if section(report, filter, field, |report, it| all.add(report, it, field, options))
+                .is_none()
+            {
                 filter.missing(report, field);
             }
         });
@@ -109,7 +120,13 @@ impl Filters {
         all
     }
 
-    fn add(&mut self, report: &mut Report, it: &mut Fields<'_>, field: &str) {
+    fn add(
+        &mut self,
+        report: &mut Report,
+        it: &mut Fields<'_>,
+        field: &str,
+        options: &mut RuleOptions,
+    ) {
         let host = |report: &mut Report, it: &mut Fields<'_>| {
             it.text(report, "hostname").map(|text| hostname(report, it, "hostname", text))
         };
@@ -131,11 +148,19 @@ impl Filters {
                     status: it.choice(report, "statusCode", &statuses).unwrap_or(302),
                 });
             }
+            "requestMirror" => options.mirrors.extend(Mirror::read(report, it)),
             "cors" => self.cors = Some(Cors::read(report, it)),
             _ => {
                 one_of(report, it, "group", &[OWN_GROUP]);
                 one_of(report, it, "kind", &["RoutePolicy"]);
-                self.policy = Some(it.required(report, "name"));
+                let name = it.required(report, "name");
+                if self.policy.iter().chain(&options.policies).any(|earlier| *earlier == name) {
+                    wrong(report, it, "name", "is that of an earlier policy of this rule");
+                } else if self.policy.is_some() {
+                    options.policies.push(name);
+                } else {
+                    self.policy = Some(name);
+                }
             }
         }
     }
@@ -194,6 +219,38 @@ impl Cors {
             headers,
             exposed,
             max_age: fields.integer(report, "maxAge", 0..=u32::MAX).unwrap_or(5),
+        }
+    }
+}
+
+impl Mirror {
+    fn read(report: &mut Report, fields: &mut Fields<'_>) -> Option<Self> {
+        const PERCENT: u32 = 100;
+        let fraction = section(report, fields, "fraction", |report, it| {
+            let denominator = it.integer(report, "denominator", 1..=u32::MAX).unwrap_or(PERCENT);
+            if !it.is_text("numerator") {
+                it.missing(report, "numerator");
+            }
+            (it.integer(report, "numerator", 0..=denominator).unwrap_or(0), denominator)
+        });
+        let percent = fields.integer(report, "percent", 0..=PERCENT);
+        if fraction.is_some() && percent.is_some() {
+            wrong(report, fields, "percent", "cannot be used together with fraction");
+        }
+        let (numerator, denominator) = fraction.unwrap_or((percent.unwrap_or(PERCENT), PERCENT));
+        match section(report, fields, "backendRef", Backend::read) {
+            Some(backend) if !backend.is_composition && backend.filters == Filters::default() => {
+                Some(Self { backend: backend.name, numerator, denominator })
+            }
+            _ => {
+                wrong(
+                    report,
+                    fields,
+                    "backendRef",
+                    "must name an app or an HTTPEndpoint, without filters",
+                );
+                None
+            }
         }
     }
 }

@@ -4,11 +4,17 @@
 
 mod composition;
 mod filters;
+mod listeners;
+mod options;
 mod policy;
 mod route;
 
 pub use composition::{Composition, Part};
 pub use filters::{Cors, Filters, HeaderChanges, NewPath, Redirect};
+pub use options::{
+    Acme, ClientValidation, Compression, ExternalAuth, GatewayOptions, ListenerOptions, Mirror,
+    PolicyOptions, RuleOptions,
+};
 pub use policy::{File, Jwt, RateLimit, RoutePolicy};
 pub use route::{Backend, Match, Parent, PathMatch, Route, Rule, Session, ValueMatch};
 
@@ -64,7 +70,7 @@ pub struct Listener {
     pub port: u16,
     /// A name, `*.` and a domain, or empty for all.
     pub hostname: String,
-    /// The folders of its certificates. It has TLS if there are any.
+    /// The folders of its certificates. It has TLS if there are any, or if it has [`Acme`].
     pub certificates: Vec<String>,
 }
 
@@ -106,6 +112,13 @@ pub(crate) fn is_guarded_route(root: &Node) -> bool {
     reference.is_some()
 }
 
+/// Whether `root` is a `Gateway` that asks for client certificates, whatever its `apiVersion` and `kind` say.
+pub(crate) fn is_guarded_gateway(root: &Node) -> bool {
+    root.get("spec").is_some_and(|spec| {
+        spec.get("listeners").is_some() && spec.has_key_below("caCertificateRefs")
+    })
+}
+
 /// The kind of a document of the gateway. One that was meant as such gets its kind and an error, since another route would
 /// serve its requests if it were skipped.
 fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option<&'static str> {
@@ -122,6 +135,7 @@ fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option
     let group = version.split('/').next().unwrap_or_default();
     let kind = match STANDARD_KINDS.into_iter().find(|kind| is_slip(given, kind)) {
         Some(kind) if is_slip(group, GROUP) => kind,
+        _ if is_guarded_gateway(root) => "Gateway",
         _ if is_guarded_route(root) => nearest(given, STANDARD_KINDS).unwrap_or("HTTPRoute"),
         _ => return None,
     };
@@ -146,11 +160,12 @@ pub(crate) fn read(file: &Report, root: &Node) -> Option<Resource> {
     report.strict = Some(codes::BAD_ROUTE);
     let mut head = Head::read(report, fields, true);
     head.require_name(report, fields);
+    let notes = &mut options::Notes::among(&mut head.annotations);
     let spec = section(report, fields, "spec", |report, spec| match kind {
-        "Gateway" => Spec::Gateway(listeners(report, spec)),
-        "RoutePolicy" => Spec::Policy(Box::new(RoutePolicy::read(report, spec))),
+        "Gateway" => Spec::Gateway(listeners::read(report, spec, notes)),
+        "RoutePolicy" => Spec::Policy(Box::new(RoutePolicy::read(report, spec, notes))),
         "Composition" => Spec::Composition(Composition::read(report, spec)),
-        _ => Spec::Route(Route::read(report, spec, kind == "GRPCRoute")),
+        _ => Spec::Route(Route::read(report, spec, kind == "GRPCRoute", notes)),
     });
     fields.get("status");
     if spec.is_none() {
@@ -225,60 +240,4 @@ fn hostname(report: &mut Report, fields: &Fields<'_>, name: &str, text: &str) ->
         );
     }
     text.to_ascii_lowercase()
-}
-
-fn listeners(report: &mut Report, spec: &mut Fields<'_>) -> Vec<Listener> {
-    spec.get("gatewayClassName");
-    let addresses = each(report, spec, "addresses", |report, it| {
-        one_of(report, it, "type", &["IPAddress"]);
-        let address = it.required(report, "value").parse();
-        address
-            .inspect_err(|_| wrong(report, it, "value", "is an IP address, such as 0.0.0.0"))
-            .ok()
-    });
-    let addresses: Vec<IpAddr> = addresses.into_iter().flatten().collect();
-    let all = each(report, spec, "listeners", |report, it| {
-        let port = it.integer(report, "port", 1..=u16::MAX);
-        let is_tls = one_of(report, it, "protocol", &["HTTP", "HTTPS"]) == Some("HTTPS");
-        let certificates = section(report, it, "tls", certificates).unwrap_or_default();
-        if !it.has("port") {
-            it.missing(report, "port");
-        } else if is_tls == certificates.is_empty() {
-            wrong(report, it, "tls", "has certificateRefs exactly if the protocol is HTTPS");
-        }
-        section(report, it, "allowedRoutes", |report, allowed| {
-            section(report, allowed, "namespaces", |report, from| {
-                one_of(report, from, "from", &["Same", "All"])
-            })
-        });
-        let hostname = it
-            .text(report, "hostname")
-            .map(|text| hostname(report, it, "hostname", text))
-            .unwrap_or_default();
-        Listener {
-            name: it.required(report, "name"),
-            addresses: addresses.clone(),
-            port: port.unwrap_or(0),
-            hostname,
-            certificates,
-        }
-    });
-    if all.is_empty() {
-        spec.missing(report, "listeners");
-    }
-    all
-}
-
-fn certificates(report: &mut Report, tls: &mut Fields<'_>) -> Vec<String> {
-    one_of(report, tls, "mode", &["Terminate"]);
-    each(report, tls, "certificateRefs", |report, it| {
-        it.get("group");
-        it.get("namespace");
-        one_of(report, it, "kind", &["Secret"]);
-        let name = it.required(report, "name");
-        if name.contains(['/', '\\']) || name.starts_with('.') {
-            wrong(report, it, "name", "is the name of a folder in that of --tls-dir");
-        }
-        name
-    })
 }

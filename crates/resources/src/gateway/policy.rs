@@ -1,11 +1,14 @@
 //! `RoutePolicy`: who may use a route, how often, and with which requests.
 
-use super::{one_of, section, wrong};
+use super::{Compression, ExternalAuth, PolicyOptions, one_of, options::Notes, section, wrong};
 use crate::fields::{Fields, Report};
 use std::{
     path::PathBuf,
     time::{Duration, SystemTime},
 };
+
+/// The default size from which a response is compressed.
+const COMPRESSED_FROM: u64 = 1_024;
 
 /// The checks of a route, in the order in which they apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,17 +75,28 @@ impl RoutePolicy {
         self.jwt.is_some() || self.api_key.is_some() || self.allow.is_some()
     }
 
-    pub(super) fn read(report: &mut Report, spec: &mut Fields<'_>) -> Self {
-        let jwt = section(report, spec, "jwt", |report, it| Jwt {
-            issuer: it.required(report, "issuer"),
-            audience: it.required(report, "audience"),
-            jwks_url: it.string(report, "jwksURL"),
-            require_expiry: it.switch(report, "requireExpiry").unwrap_or_default(),
+    pub(super) fn read(report: &mut Report, spec: &mut Fields<'_>, notes: &mut Notes<'_>) -> Self {
+        let mut options = PolicyOptions::read(report, spec);
+        let jwt = section(report, spec, "jwt", |report, it| {
+            let audiences = it.texts(report, "audience").unwrap_or_default();
+            if audiences.is_empty() || audiences.iter().any(|it| it.trim().is_empty()) {
+                it.missing(report, "audience");
+            }
+            let mut audiences = audiences.into_iter();
+            let audience = audiences.next().unwrap_or_default();
+            options.more_audiences = audiences.collect();
+            options.token_cookie = it.string(report, "cookie");
+            Jwt {
+                issuer: it.required(report, "issuer"),
+                audience,
+                jwks_url: it.string(report, "jwksURL"),
+                require_expiry: it.switch(report, "requireExpiry").unwrap_or_default(),
+            }
         });
         let api_key = section(report, spec, "apiKey", |report, it| {
             it.text(report, "header").unwrap_or("x-api-key").to_owned()
         });
-        let has_subjects = jwt.is_some() || api_key.is_some();
+        let has_subjects = jwt.is_some() || api_key.is_some() || options.external_auth.is_some();
         let rate_limit = section(report, spec, "rateLimit", |report, it| {
             let (calls, period) =
                 (it.integer(report, "calls", 1..=u32::MAX), it.duration(report, "period", None));
@@ -90,9 +104,8 @@ impl RoutePolicy {
                 .map_or(has_subjects, |by| by == "subject");
             if calls.is_none() || period.is_none_or(|it| it.is_zero()) {
                 wrong(report, it, "calls", "and period are needed, as in {calls: 100, period: 1m}");
-            } else if is_by_subject && !has_subjects {
-                wrong(report, it, "by", "can be subject only with jwt or apiKey");
             }
+            options.is_limit_shared = it.switch(report, "shared").unwrap_or(false);
             RateLimit {
                 calls: calls.unwrap_or(1),
                 period: period.unwrap_or_default(),
@@ -109,6 +122,48 @@ impl RoutePolicy {
             spec.string(report, "allow"),
             section(report, spec, "grpcJson", |report, it| File::read(report, it, "proto")),
         );
+        notes.keep(0, &options);
         Self { jwt, api_key, allow, rate_limit, openapi, proto }
     }
+}
+
+impl PolicyOptions {
+    fn read(report: &mut Report, spec: &mut Fields<'_>) -> Self {
+        let mut options =
+            Self { max_body_bytes: size(report, spec, "maxBodySize"), ..Self::default() };
+        section(report, spec, "addresses", |report, it| {
+            options.allowed_addresses = it.texts(report, "allow").unwrap_or_default();
+            options.denied_addresses = it.texts(report, "deny").unwrap_or_default();
+            if it.has("allow") && options.allowed_addresses.is_empty() {
+                wrong(report, it, "allow", "is empty: name the ranges, or remove it");
+            }
+        });
+        options.external_auth = section(report, spec, "externalAuth", |report, it| ExternalAuth {
+            url: it.required(report, "url"),
+            subject_header: it
+                .text(report, "subjectHeader")
+                .unwrap_or("x-auth-request-user")
+                .to_owned(),
+            response_headers: it.texts(report, "responseHeaders").unwrap_or_default(),
+            sign_in: it.string(report, "signIn"),
+        });
+        options.compression = section(report, spec, "compression", |report, it| Compression {
+            min_bytes: size(report, it, "minSize").unwrap_or(COMPRESSED_FROM),
+            types: it.texts(report, "types").unwrap_or_default(),
+        });
+        options.request_id = section(report, spec, "requestId", |report, it| {
+            it.text(report, "header").unwrap_or("x-request-id").to_owned()
+        });
+        for name in ["compression", "requestId"] {
+            if spec.has(name) && spec.get(name).is_none() {
+                wrong(report, spec, name, "has no value: write {} for the defaults");
+            }
+        }
+        options
+    }
+}
+
+fn size(report: &mut Report, fields: &mut Fields<'_>, name: &'static str) -> Option<u64> {
+    let size = crate::spellings::size(fields.text(report, name)?);
+    size.inspect_err(|_| wrong(report, fields, name, "is a size, such as 64Ki or 10Mi")).ok()
 }

@@ -1,6 +1,8 @@
 //! `HTTPRoute` and `GRPCRoute`.
 
-use super::{Filters, GROUP, OWN_GROUP, each, hostname, one_of, section, wrong};
+use super::{
+    Filters, GROUP, OWN_GROUP, RuleOptions, each, hostname, one_of, options::Notes, section, wrong,
+};
 use crate::{
     Origin,
     fields::{Fields, Report},
@@ -120,7 +122,12 @@ pub struct Session {
 }
 
 impl Route {
-    pub(super) fn read(report: &mut Report, spec: &mut Fields<'_>, is_grpc: bool) -> Self {
+    pub(super) fn read(
+        report: &mut Report,
+        spec: &mut Fields<'_>,
+        is_grpc: bool,
+        notes: &mut Notes<'_>,
+    ) -> Self {
         let parents = each(report, spec, "parentRefs", |report, it| {
             it.get("namespace");
             one_of(report, it, "group", &[GROUP]);
@@ -134,7 +141,13 @@ impl Route {
         let hostnames = spec.texts(report, "hostnames").unwrap_or_default();
         let hostnames =
             hostnames.iter().map(|it| hostname(report, spec, "hostnames", it)).collect();
-        let rules = each(report, spec, "rules", |report, it| Rule::read(report, it, is_grpc));
+        let mut rules = Vec::new();
+        each(report, spec, "rules", |report, it| {
+            let mut options = RuleOptions::default();
+            let rule = Rule::read(report, it, is_grpc, &mut options);
+            notes.keep(rules.len(), &options);
+            rules.push(rule);
+        });
         if rules.is_empty() {
             spec.missing(report, "rules");
         }
@@ -143,14 +156,19 @@ impl Route {
 }
 
 impl Rule {
-    fn read(report: &mut Report, rule: &mut Fields<'_>, is_grpc: bool) -> Self {
+    fn read(
+        report: &mut Report,
+        rule: &mut Fields<'_>,
+        is_grpc: bool,
+        options: &mut RuleOptions,
+    ) -> Self {
         let mut matches =
             each(report, rule, "matches", if is_grpc { Match::read_grpc } else { Match::read });
         if matches.is_empty() {
             matches.push(Match { path: "/".to_owned(), ..Match::default() });
         }
-        let (filters, backends) =
-            (Filters::read(report, rule, true), each(report, rule, "backendRefs", Backend::read));
+        let filters = Filters::read(report, rule, Some(options));
+        let backends = each(report, rule, "backendRefs", Backend::read);
         if filters.policy.is_some()
             && filters.redirect.is_none()
             && backends.is_empty()
@@ -262,7 +280,7 @@ impl Match {
 }
 
 impl Backend {
-    fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
+    pub(super) fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
         fields.get("port");
         one_of(report, fields, "group", &["core", "dapr.io", OWN_GROUP]);
         let is_composition =
@@ -283,7 +301,7 @@ impl Backend {
             report.mention(Noun::Callee, &name, "backendRefs", fields.position_of("name"));
         }
         let weight = fields.integer(report, "weight", 0..=1_000_000).unwrap_or(1);
-        Self { name, is_composition, weight, filters: Filters::read(report, fields, false) }
+        Self { name, is_composition, weight, filters: Filters::read(report, fields, None) }
     }
 }
 

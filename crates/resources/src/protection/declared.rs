@@ -43,6 +43,7 @@ pub(crate) const FIELDS: &[Group] = &[
         settings: &[section("spec.clientTLS").tolerant().mistaken_for(&["tls"])],
     },
     Group { owners: &["HTTPRoute", "GRPCRoute"], settings: ROUTE },
+    Group { owners: &["Gateway"], settings: CLIENT_CERTIFICATES },
     Group { owners: &["HTTPRoute"], settings: HTTP_MATCH },
     Group { owners: &["RoutePolicy"], settings: ROUTE_POLICY },
     Group { owners: &[RUN_FILE], settings: RUN },
@@ -164,6 +165,17 @@ const RESILIENCY: &[Setting] = &[
     text("spec.targets.apps.*.inbound.bulkhead", "narrow"),
 ];
 
+const CLIENT_CERTIFICATES: &[Setting] = &[
+    section("spec.tls"),
+    section("spec.tls.frontend"),
+    section("spec.tls.frontend.default"),
+    section("spec.tls.frontend.default.validation"),
+    sections("spec.tls.frontend.perPort"),
+    section("spec.tls.frontend.perPort[].tls"),
+    section("spec.tls.frontend.perPort[].tls.validation"),
+    section("spec.listeners[].tls.frontendValidation"),
+];
+
 const ROUTE: &[Setting] = &[
     sections("spec.parentRefs"),
     list("spec.hostnames", Item::Text, "[shop.example.com, example.com]"),
@@ -185,7 +197,13 @@ const ROUTE_POLICY: &[Setting] = &[
     text("spec.jwt.requireExpiry", "true"),
     Setting { example: "{}", ..section("spec.apiKey") },
     text("spec.allow", "\"'admin' in request.claims.roles\""),
+    section("spec.addresses").empty(Empty::Never),
+    list("spec.addresses.allow", Item::Text, "[10.0.0.0/8, 192.0.2.7]").empty(Empty::Never),
+    list("spec.addresses.deny", Item::Text, "[10.9.0.0/16, 192.0.2.8]"),
+    section("spec.externalAuth"),
+    text("spec.maxBodySize", "1Mi"),
     section("spec.rateLimit"),
+    text("spec.rateLimit.shared", "true"),
     section("spec.openapi"),
 ];
 

@@ -22,6 +22,9 @@ pub(crate) fn protection_in(root: &Node) -> Option<&'static str> {
     if crate::gateway::is_guarded_route(root) {
         return Some("extensionRef");
     }
+    if crate::gateway::is_guarded_gateway(root) {
+        return Some("caCertificateRefs");
+    }
     let kinds = match root.get("kind").and_then(Node::text) {
         Some(kind) => vec![nearest(kind, KINDS)?],
         None => KINDS.to_vec(),

@@ -22,7 +22,7 @@ pub struct InForce {
 }
 
 /// The route policies by name. Gateways with different scopes or namespaces may each have one of a name.
-type Policies<'a> = BTreeMap<&'a str, Vec<(&'a Head, &'a RoutePolicy)>>;
+type Policies<'a> = BTreeMap<&'a str, Vec<(&'a GatewayResource, &'a RoutePolicy)>>;
 
 /// An area, and a rule of it.
 type Rule = (&'static str, String);
@@ -50,7 +50,7 @@ impl System<'_> {
                 if let Body::Gateway(document) = &resource.body
                     && let Ok(Spec::Policy(policy)) = &document.spec
                 {
-                    policies.entry(&document.head.name).or_default().push((&document.head, policy));
+                    policies.entry(&document.head.name).or_default().push((document, policy));
                 }
             }
             for resource in group
@@ -278,19 +278,21 @@ fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
     };
     let mut rules = Vec::new();
     for rule in &route.rules {
-        let named = rule
-            .filters
-            .policy
-            .as_deref()
-            .and_then(|name| policies.get(name))
-            .into_iter()
-            .flatten();
-        let reached = named.filter(|(head, _)| head.shares_apps_with(&document.head));
-        let guards =
-            reached.map(|(_, policy)| requirements(policy).unwrap_or_else(|| "open".to_owned()));
-        let guard = guards
-            .reduce(|one, other| format!("{one}; at another gateway: {other}"))
-            .unwrap_or_else(|| "open".to_owned());
+        let guard_of = |name: &String| {
+            let named = policies.get(name.as_str())?.iter();
+            let reached = named.filter(|(it, _)| it.head.shares_apps_with(&document.head));
+            reached
+                .map(|(it, policy)| requirements(it, policy).unwrap_or_else(|| "open".to_owned()))
+                .reduce(|one, other| format!("{one}; at another gateway: {other}"))
+        };
+        let guards: Vec<_> = document
+            .rule_options(rule)
+            .policies
+            .iter()
+            .filter_map(guard_of)
+            .filter(|it| it != "open")
+            .collect();
+        let guard = if guards.is_empty() { "open".to_owned() } else { guards.join(", and ") };
         let to = match rule.filters.redirect {
             Some(_) => "a redirect".to_owned(),
             None => listed(rule.backends.iter().map(|backend| &backend.name)),
@@ -315,12 +317,19 @@ fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
 }
 
 /// What a client needs to pass `policy`; `None` if it lets everybody in.
-fn requirements(policy: &RoutePolicy) -> Option<String> {
+fn requirements(document: &GatewayResource, policy: &RoutePolicy) -> Option<String> {
+    let options = document.policy_options();
+    let address = |word, ranges: &[String]| {
+        (!ranges.is_empty()).then(|| format!("an address {word} {}", listed(ranges)))
+    };
     let token = policy.jwt.as_ref().map(|jwt| format!("a token of {}", jwt.issuer));
     let key = policy.api_key.as_ref().map(|_| "an API key".to_owned());
     let login = token.into_iter().chain(key).reduce(|token, key| format!("{token} or {key}"));
     let all = login
         .into_iter()
+        .chain(address("in", &options.allowed_addresses))
+        .chain(address("outside", &options.denied_addresses))
+        .chain(options.external_auth.is_some().then(|| "external authorisation".to_owned()))
         .chain(policy.allow.clone())
         .reduce(|login, condition| format!("{login}, and {condition}"));
     all.map(|all| format!("needs {all}"))

@@ -164,7 +164,7 @@ fn unreached_limits(group: &AppGroup<'_>) -> Vec<Issue> {
 
 #[derive(Default)]
 struct Used<'a> {
-    route_policies: BTreeSet<&'a str>,
+    route_policies: BTreeSet<String>,
     /// Whether a route has mistakes, so that its policies are not known.
     has_invalid_route: bool,
     /// The documents in the files of the gateway, if it is known.
@@ -181,7 +181,7 @@ impl<'a> Used<'a> {
             match &document.spec {
                 Ok(Spec::Route(route)) => {
                     used.route_policies.extend(
-                        route.rules.iter().filter_map(|rule| rule.filters.policy.as_deref()),
+                        route.rules.iter().flat_map(|rule| document.rule_options(rule).policies),
                     );
                 }
                 Ok(_) => {}

@@ -100,7 +100,11 @@ impl<'a> OutsideCall<'a> {
         Box::pin(self.resolve_and_send(host, trace))
     }
 
-    async fn resolve_and_send(self, host: &Arc<Host>, trace: &Trace) -> Result<Reply, CallError> {
+    async fn resolve_and_send(
+        mut self,
+        host: &Arc<Host>,
+        trace: &Trace,
+    ) -> Result<Reply, CallError> {
         let Self { backend, path, is_grpc, method, .. } = self;
         let callee = resolve_backend(host, backend, &self.headers).await;
         if !is_grpc && callee.as_ref().is_ok_and(|it| it.is_grpc_app()) {
@@ -126,9 +130,16 @@ impl<'a> OutsideCall<'a> {
                 },
             );
         }
+        // The call path tells the app of a deadline that is in a header. That of gRPC is always told.
+        if !is_grpc && let Some(deadline) = self.timeouts.deadline() {
+            let left_ms = u64::try_from(deadline.remaining(host.world.mono()).as_millis())
+                .unwrap_or(u64::MAX);
+            self.headers.entry(outrigger_resilience::header::TIMEOUT_MS).or_insert(left_ms.into());
+        }
         let mut observed =
             ObservedCall::begin(host, trace, backend, (method.as_str(), self.operation));
-        let callee = callee.inspect_err(|error| observed.unresolved(error))?;
+        let mut callee = callee.inspect_err(|error| observed.unresolved(error))?;
+        callee.has_deadline = self.timeouts.deadline().is_some();
         let (targets, defaults) = (
             MarkedTargets(FallbackTargets { host, trace, is_grpc }),
             invocation(host, trace, &callee, path, None),

@@ -45,7 +45,7 @@ pub(super) enum Withheld {
 /// Whether a response with this status is the request's last word. The others ask the client to try again.
 fn is_final(status: StatusCode, stores_server_errors: bool) -> bool {
     match status.as_u16() {
-        401 | 403 | 408 | 425 | 429 | 503 => false,
+        401 | 403 | 408 | 425 | 429 | 431 | 503 => false,
         500.. => stores_server_errors,
         _ => true,
     }

@@ -1,11 +1,11 @@
 //! The listener of a gateway: clients that nobody vouches for, perhaps over TLS, whose connections may be upgraded.
 
 use super::{
-    Listener, Server, ShutdownSignal, builder, client,
+    Listener, Server, ShutdownSignal, Socket, builder, client,
     connection::{Limits, service},
     early_response::announcing_close,
     hosts::HANDSHAKE_WITHIN,
-    serve_until_end,
+    proxy_protocol, serve_until_end,
     timeouts::{InFlight, RequestCount, TimeoutStream},
 };
 use crate::Host;
@@ -14,21 +14,25 @@ use hyper::{body::Incoming, upgrade::OnUpgrade};
 use hyper_util::{rt::TokioIo, server::graceful::GracefulConnection};
 use outrigger_calls::{Body, body};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
-use rustls::ServerConfig;
+use rustls::{ServerConfig, pki_types::CertificateDer};
 use std::{
     fmt::Display,
+    io,
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
     time::Duration,
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::{either::Either, sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 
 /// The streams of one HTTP/2 connection, and how long the client may leave a response unread.
 const STREAMS: (u32, Duration) = (256, Duration::from_secs(60));
 /// What a client may send over HTTP/2 before it is read: on one stream, and on a connection.
 const WINDOWS: (u32, u32) = (256 << 10, 1 << 20);
+/// What waits for a slow client: in the kernel for a connection, and here for each HTTP/2 stream.
+const KERNEL_UNSENT_BYTES: u32 = 64 << 10;
+const STREAM_UNSENT_BYTES: usize = 16 << 10;
 
 /// The other end of a connection.
 #[derive(Debug)]
@@ -37,6 +41,8 @@ pub struct Client {
     pub address: IpAddr,
     /// With TLS, the name that it has asked for, which may be empty.
     pub tls_name: Option<String>,
+    /// Its certificate chain, which the port's configuration has accepted; empty if it has none.
+    pub certificates: Vec<CertificateDer<'static>>,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -44,6 +50,11 @@ pub struct Client {
 pub trait ClientRequests: Send + Sync + 'static {
     /// The configuration for a new connection, if the port has TLS.
     fn tls(&self) -> Option<Arc<ServerConfig>>;
+
+    /// Whether a connection from this address begins with the PROXY protocol.
+    fn expects_proxy_header(&self, _peer: IpAddr) -> bool {
+        false
+    }
 
     /// Answers a request. One that asks for an upgrade has the extension [`Upgrading`].
     fn answer(
@@ -82,6 +93,36 @@ fn serving(
     Box::pin(async move { serve_until_end(connection, &*world, &shutdown).await })
 }
 
+/// What precedes HTTP on a connection: the PROXY protocol and TLS.
+async fn handshake(
+    mut socket: Socket,
+    requests: &dyn ClientRequests,
+    permit: Option<OwnedSemaphorePermit>,
+) -> io::Result<(Either<Socket, Box<TlsStream<Socket>>>, Client)> {
+    let address = match (client(&socket), &socket) {
+        (Some(address), _) => address.to_canonical(),
+        // A connection that was reset must not pass for a local one.
+        (None, Either::Left(_)) => return Err(io::ErrorKind::NotConnected.into()),
+        (None, Either::Right(_)) => Ipv4Addr::LOCALHOST.into(),
+    };
+    let mut client = Client { address, tls_name: None, certificates: Vec::new(), _permit: permit };
+    if let Either::Left(tcp) = &mut socket {
+        drop(outrigger_platform::limit_unsent_bytes(
+            &socket2::SockRef::from(&*tcp),
+            KERNEL_UNSENT_BYTES,
+        ));
+        if requests.expects_proxy_header(address) {
+            client.address = proxy_protocol::read_client(tcp).await?.unwrap_or(address);
+        }
+    }
+    let Some(tls) = requests.tls() else { return Ok((Either::Left(socket), client)) };
+    let stream = TlsAcceptor::from(tls).accept(socket).await?;
+    let (_, session) = stream.get_ref();
+    client.tls_name = Some(session.server_name().unwrap_or_default().to_owned());
+    client.certificates = session.peer_certificates().unwrap_or_default().to_vec();
+    Ok((Either::Right(Box::new(stream)), client))
+}
+
 /// Serves `requests` within the limits of `host` until `stop`, then drains.
 pub fn serve_clients(
     host: &Host,
@@ -95,7 +136,11 @@ pub fn serve_clients(
     );
     let (server, mut builder) =
         (Server::new(Arc::clone(&world), host.settings.drain, limits), builder(&world, limits));
-    builder.http2().initial_stream_window_size(WINDOWS.0).initial_connection_window_size(WINDOWS.1);
+    builder
+        .http2()
+        .initial_stream_window_size(WINDOWS.0)
+        .initial_connection_window_size(WINDOWS.1)
+        .max_send_buf_size(STREAM_UNSENT_BYTES);
     Box::pin(async move {
         let serve = |socket, permit| {
             let (world, shutdown, requests, builder) = (
@@ -106,31 +151,20 @@ pub fn serve_clients(
             );
             let (open, cut) = (server.open.clone(), shutdown.cut.clone());
             async move {
-                let address =
-                    client(&socket).map_or(Ipv4Addr::LOCALHOST.into(), |it| it.to_canonical());
-                let (stream, tls_name) = match requests.tls() {
-                    None => (Either::Left(socket), None),
-                    Some(tls) => {
-                        let until = Deadline::after(&*world, HANDSHAKE_WITHIN);
-                        let accepting =
-                            within(&*world, until, TlsAcceptor::from(tls).accept(socket));
-                        let Some(Ok(Ok(stream))) =
-                            shutdown.drain.run_until_cancelled(Box::pin(accepting)).await
-                        else {
-                            return;
-                        };
-                        let name = stream.get_ref().1.server_name().unwrap_or_default().to_owned();
-                        (Either::Right(Box::new(stream)), Some(name))
+                let until = Deadline::after(&*world, HANDSHAKE_WITHIN);
+                let accepting =
+                    Box::pin(within(&*world, until, handshake(socket, &*requests, permit)));
+                let (stream, client) = match shutdown.drain.run_until_cancelled(accepting).await {
+                    Some(Ok(Ok(accepted))) => accepted,
+                    Some(Ok(Err(error))) => {
+                        return tracing::debug!(%error, "a client's handshake has failed");
                     }
+                    _ => return,
                 };
-                let (client, count) = (
-                    Arc::new(Client { address, tls_name, _permit: permit }),
-                    Arc::<RequestCount>::default(),
-                );
-                let (stream, counted) = (
-                    TimeoutStream::new(stream, Arc::clone(&count), Arc::clone(&world)),
-                    Arc::clone(&count),
-                );
+                let client = Arc::new(client);
+                let count = Arc::<RequestCount>::default();
+                let counted = Arc::clone(&count);
+                let stream = TimeoutStream::new(stream, Arc::clone(&count), Arc::clone(&world));
                 let answer = move |mut request: Request<Incoming>| {
                     if request.headers().contains_key(UPGRADE) {
                         let held = Arc::new((counted.begin(), Arc::clone(&client), open.token()));

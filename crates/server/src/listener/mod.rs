@@ -19,6 +19,7 @@ mod direct;
 mod early_response;
 mod hosts;
 mod peers;
+mod proxy_protocol;
 mod quota;
 mod refused_head;
 mod scrape;

@@ -13,6 +13,9 @@ pub trait Observer: fmt::Debug + Send + Sync + 'static {
     /// Takes an operation that has just ended.
     fn observe(&self, observation: &Observation<'_>);
 
+    /// The app is a gateway, so the calls that it makes are the requests that it serves.
+    fn note_gateway(&self) {}
+
     /// The first attempt of a delivery begins. The result is dropped when it ends.
     fn begin_delivery(&self, _topic: &str) -> Option<Box<dyn Send + Sync>> {
         None

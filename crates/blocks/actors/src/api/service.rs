@@ -103,6 +103,11 @@ impl Service {
         host.part().get()
     }
 
+    /// Whether the app has actor types, or has yet to say.
+    pub(crate) fn may_have_types(&self) -> bool {
+        self.types.borrow().as_ref().is_none_or(|it| !it.is_empty())
+    }
+
     /// Warns if actors find another state here than at their other hosts.
     async fn warn_of_other_state(&self, types: Vec<String>) {
         if let Some(host) = self.host.upgrade().filter(|_| !types.is_empty()) {

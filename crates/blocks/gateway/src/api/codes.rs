@@ -8,13 +8,13 @@ outrigger_server::catalogue! {
     MISDIRECTED = "ERR_GATEWAY_MISDIRECTED", "", 421, Unavailable,
         "Open a connection for that host.";
     TOO_LARGE = "ERR_GATEWAY_TOO_LARGE", "", 413, ResourceExhausted,
-        "Send less, or raise --max-body-size of the gateway.";
+        "Send less, or raise maxBodySize in the route's policy or --max-body-size of the gateway.";
     TOO_SLOW = "ERR_GATEWAY_TOO_SLOW", "", 408, DeadlineExceeded,
         "Send the body without long pauses.";
     CREDENTIALS = "ERR_GATEWAY_CREDENTIALS", "", 401, Unauthenticated,
         "Send a token or an API key that the policy of the route accepts.";
     FORBIDDEN = "ERR_GATEWAY_FORBIDDEN", "", 403, PermissionDenied,
-        "See the rule allow of the route's policy, and the access list of the backend.";
+        "See addresses and allow in the route's policies, and the access list of the backend.";
     RATE = "ERR_GATEWAY_RATE", "", 429, ResourceExhausted,
         "Wait as long as Retry-After says.";
     CONTRACT = "ERR_GATEWAY_CONTRACT", "", 400, InvalidArgument,

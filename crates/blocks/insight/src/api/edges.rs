@@ -30,8 +30,7 @@ async fn read(
     let (snapshot, mut first_ms) = (space.snapshot(Level::Linearizable).await?, None::<u64>);
     let selected = |start_ms, app: &str, edge: &Edge| {
         first_ms = Some(first_ms.unwrap_or(u64::MAX).min(edge.counts.first_ms));
-        if edge.counts.total() > 0 && selection.has(app, edge.kind(), &edge.target, &edge.operation)
-        {
+        if edge.counts.total() > 0 && selection.has_edge(app, edge) {
             visit(start_ms, app, edge);
         }
     };
@@ -74,7 +73,10 @@ pub(super) async fn list(
         (Sums::default(), BTreeMap::<String, (Counts, BTreeMap<u64, u64>)>::new());
     let add = |start_ms, app: &str, edge: &Edge| {
         sums.add(app, edge, if by_operation { &edge.operation } else { "" });
-        if let Some(server) = server(app, edge.kind(), &edge.target) {
+        for server in server(app, edge.kind(), &edge.target)
+            .into_iter()
+            .chain(edge.is_of_gateway.then_some(app))
+        {
             let (counts, totals) = served.entry(server.to_owned()).or_default();
             counts.merge(&edge.counts);
             *totals.entry(start_ms).or_default() += edge.counts.total();

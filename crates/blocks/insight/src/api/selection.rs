@@ -30,6 +30,12 @@ impl<'a> Selection<'a> {
         Ok(Self { app, served_by, kind, target, operation, slo: None })
     }
 
+    pub(super) fn has_edge(mut self, app: &str, edge: &crate::tables::Edge) -> bool {
+        // A gateway serves what it passes on.
+        self.served_by.take_if(|it| edge.is_of_gateway && *it == app);
+        self.has(app, edge.kind(), &edge.target, &edge.operation)
+    }
+
     pub(crate) fn has(&self, app: &str, kind: EdgeKind, target: &str, operation: &str) -> bool {
         self.app.is_none_or(|it| it == app)
             && self.served_by.is_none_or(|it| server(app, kind, target) == Some(it))

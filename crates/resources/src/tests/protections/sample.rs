@@ -37,12 +37,16 @@ fn skeleton(kind: &str) -> Value {
         "WorkflowAccessPolicy" => "{rules: [{activities: [{name: a}]}]}",
         "Saga" => "{steps: [{name: a, call: {app: b, path: /c}}]}",
         "Workflow" => "{announce: {pubsub: a, topic: b}}",
-        "Gateway" => "{listeners: [{name: a, port: 80}]}",
+        "Gateway" => {
+            "{listeners: [{name: a, port: 1, protocol: HTTPS, tls: {frontendValidation: {caCertificateRefs: [{name: a}]}}}, \
+             {name: b, port: 2, protocol: HTTPS}, {name: c, port: 3, protocol: HTTPS}], tls: {frontend: {\
+             default: {validation: {caCertificateRefs: [{name: b}]}}, perPort: [{port: 3, tls: {validation: {caCertificateRefs: [{name: c}]}}}]}}}"
+        }
         "HTTPRoute" | "GRPCRoute" => {
             "{parentRefs: [{name: a}], rules: [{matches: [{headers: [{name: a, value: b}]}], filters: [{type: ExtensionRef}], backendRefs: [{name: b}]}]}"
         }
         "RoutePolicy" => {
-            "{jwt: {issuer: a, audience: b}, rateLimit: {calls: 1, period: 1s}, openapi: {file: c}}"
+            "{jwt: {issuer: a, audience: b}, rateLimit: {calls: 1, period: 1s}, openapi: {file: c}, externalAuth: {url: d}}"
         }
         "Composition" => "{path: /a, parts: {b: {app: c, get: /d}}}",
         other => panic!("a new kind needs a skeleton: {other}"),

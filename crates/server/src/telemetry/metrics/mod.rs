@@ -270,6 +270,13 @@ impl AppMetrics {
         self.config.observer.get_or_init(|| observer);
     }
 
+    /// Tells that observer that the app is a gateway.
+    pub fn note_gateway(&self) {
+        if let Some(observer) = self.config.observer.get() {
+            observer.note_gateway();
+        }
+    }
+
     /// Sets a second observer, of deliveries only. Only the first call has an effect.
     pub fn observe_deliveries_with(&self, observer: Arc<dyn Observer>) {
         self.config.delivery_observer.get_or_init(|| observer);

@@ -1,60 +1,80 @@
 //! [`Policy`]: who may use a rule, how often, and with which requests. Tokens and conditions are checked by the middleware's code.
 
+mod external_auth;
+mod rate_limit;
+
 use crate::{
-    api::codes, client::Sender, keys::Keys, matching::header_name, refusal::Refusal, table::Table,
-    upload,
+    Network, api::codes, client::Sender, identity::Identity, keys::Keys, matching::header_name,
+    refusal::Refusal, table::Table, upload,
 };
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use arc_swap::ArcSwapOption;
+use external_auth::ExternalAuth;
 use http::{HeaderName, HeaderValue, StatusCode, header, request::Parts};
-use outrigger_calls::{Body, CanonicalPath, body, marks};
+use outrigger_calls::{Body, CanonicalPath, body};
 use outrigger_contracts::{Contract, Violation};
-use outrigger_resilience::{Algorithm, KeyedRateLimiter, Quota};
-use outrigger_resources::gateway::{Jwt, RoutePolicy};
+use outrigger_resources::gateway::{GatewayResource, Jwt, PolicyOptions, RoutePolicy};
 use outrigger_server::{
     Host,
+    http::Reply,
     middleware::{self, Claims, MiddlewareContext, Pipeline},
-    problems::ListedProblem,
+    problems::{ListedProblem, Severity},
 };
 use outrigger_transcoding::Transcoder;
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use serde_json::Value;
-use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
-
-/// What is percent-encoded in a subject, besides all that is not ASCII.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
-/// About how many subjects or addresses a limit counts at once.
-const COUNTED_MAX: usize = 100_000;
+use rate_limit::Limiter;
+use std::{collections::BTreeSet, fmt::Display, ops::ControlFlow, path::PathBuf, sync::Arc};
 
 #[derive(Debug)]
 pub(crate) struct Policy {
+    pub(crate) name: String,
     pub(crate) spec: RoutePolicy,
+    pub(crate) options: PolicyOptions,
+    /// Whether it keeps anybody out.
+    pub(crate) is_restricted: bool,
+    pub(crate) request_id: Option<HeaderName>,
+    allowed_addresses: Vec<Network>,
+    denied_addresses: Vec<Network>,
     jwt: Option<Arc<Pipeline>>,
     key_header: Option<HeaderName>,
+    external_auth: Option<ExternalAuth>,
     allow: Option<Arc<Pipeline>>,
-    limiter: Option<Arc<KeyedRateLimiter>>,
+    limiter: Option<Arc<Limiter>>,
     contract: Option<Arc<Contract>>,
     pub(crate) transcoder: Option<Arc<Transcoder>>,
 }
 
-/// Who a client has proved to be.
-#[derive(Debug)]
-pub(crate) struct Identity {
-    pub(crate) claims: Value,
-    subject: HeaderValue,
-    encoded: HeaderValue,
+/// The client of a request, as the policies of its rule get to know it.
+pub(crate) struct Visitor {
+    pub(crate) sender: Sender,
+    /// By its latest login.
+    pub(crate) identity: Option<Arc<Identity>>,
+    /// What is added to its response.
+    pub(crate) response_headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-impl Identity {
-    pub(crate) fn of(claims: Value) -> Self {
-        let value =
-            |text: String| HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""));
-        let subject = claims["sub"].as_str().map_or_else(
-            || claims.get("sub").map(Value::to_string).unwrap_or_default(),
-            str::to_owned,
-        );
-        let subject = value(utf8_percent_encode(&subject, ESCAPED).to_string());
-        Self { subject, encoded: value(URL_SAFE_NO_PAD.encode(claims.to_string())), claims }
+/// Why a service that a policy asks has failed the last time, if it has.
+#[derive(Debug, Default)]
+struct Outage(ArcSwapOption<String>);
+
+impl Outage {
+    fn note<T>(&self, policy: &str, result: &Result<T, impl Display>) {
+        let was_down = self.0.load().is_some();
+        match result {
+            Err(error) if !was_down => {
+                tracing::warn!(policy, %error, "a service that a RoutePolicy needs has failed");
+                self.0.store(Some(Arc::new(error.to_string())));
+            }
+            Ok(_) if was_down => self.0.store(None),
+            _ => {}
+        }
     }
+
+    fn cause(&self) -> Option<String> {
+        self.0.load().as_deref().cloned()
+    }
+}
+
+fn networks(ranges: &[String]) -> Result<Vec<Network>, String> {
+    ranges.iter().map(|it| it.parse()).collect()
 }
 
 fn handler(
@@ -95,12 +115,32 @@ impl Table {
         files.into_iter().cloned().collect()
     }
 
-    /// What its policies have noticed about tokens, as problems of `app`.
-    pub(crate) fn token_problems(&self, app: &str) -> Vec<ListedProblem> {
+    /// What its policies have noticed, as problems of `app`.
+    pub(crate) fn policy_problems(&self, app: &str) -> Vec<ListedProblem> {
         let mut problems = Vec::new();
         for (name, policy) in &self.named.policies {
             if let Some(jwt) = &policy.jwt {
                 problems.extend(jwt.problems(app, &format!("the RoutePolicy {name}")));
+            }
+            if let Some(cause) = policy.external_auth.as_ref().and_then(|it| it.outage.cause()) {
+                let what = format!(
+                    "the RoutePolicy {name} cannot check logins, so its routes respond with 503"
+                );
+                problems.push(
+                    ListedProblem::new(Severity::Error, "external-auth-down", app, what)
+                        .cause(cause)
+                        .next("start that service, or correct externalAuth.url"),
+                );
+            }
+            if let Some(cause) = policy.limiter.as_ref().and_then(|it| it.outage.cause()) {
+                let what = format!(
+                    "each process counts the rate limit of the RoutePolicy {name} by itself"
+                );
+                problems.push(
+                    ListedProblem::new(Severity::Warning, "rate-limit-not-shared", app, what)
+                        .cause(cause)
+                        .next("see why the store is slow or unreachable"),
+                );
             }
         }
         problems
@@ -110,17 +150,27 @@ impl Table {
 impl Policy {
     /// The parts that `old` has unchanged are taken over, with their counts and keys.
     pub(crate) fn new(
+        document: &GatewayResource,
         spec: &RoutePolicy,
         context: &MiddlewareContext,
         old: Option<&Arc<Self>>,
     ) -> Result<Arc<Self>, String> {
-        let jwt = match (&spec.jwt, old.filter(|it| it.spec.jwt == spec.jwt)) {
+        let name = &document.head.name;
+        let options = document.policy_options();
+        let has_same_tokens = |old: &&Arc<Self>| {
+            old.spec.jwt == spec.jwt
+                && old.options.more_audiences == options.more_audiences
+                && old.options.token_cookie == options.token_cookie
+        };
+        let jwt = match (&spec.jwt, old.filter(has_same_tokens)) {
             (_, Some(old)) => old.jwt.clone(),
             (Some(Jwt { issuer, audience, jwks_url, require_expiry }), _) => handler(
                 "bearer",
                 &[
                     ("issuer", issuer),
                     ("audience", audience),
+                    ("moreAudiences", &options.more_audiences.join("\n")),
+                    ("cookie", options.token_cookie.as_deref().unwrap_or_default()),
                     ("jwksURL", jwks_url.as_deref().unwrap_or_default()),
                     ("requireExpiry", &require_expiry.to_string()),
                 ],
@@ -129,16 +179,7 @@ impl Policy {
             (None, _) => None,
         };
         let limiter = old.filter(|it| it.spec.rate_limit == spec.rate_limit).map_or_else(
-            || {
-                spec.rate_limit.map(|it| {
-                    Arc::new(KeyedRateLimiter::new(
-                        Algorithm::Gcra,
-                        Quota::new(it.calls, it.period).with_burst(it.calls),
-                        COUNTED_MAX,
-                        context.world.random(),
-                    ))
-                })
-            },
+            || spec.rate_limit.map(|it| Limiter::new(name, it, context.world.random())),
             |old| old.limiter.clone(),
         );
         // Always read again: a file that the document refers to may have changed, which `spec` does not show.
@@ -160,51 +201,64 @@ impl Policy {
                 .as_ref()
                 .map(|file| Transcoder::load(&file.path).map(Arc::new))
                 .transpose()?,
+            name: name.clone(),
+            is_restricted: document.restricts(),
+            request_id: options.request_id.as_deref().map(header_name).transpose()?,
+            allowed_addresses: networks(&options.allowed_addresses)?,
+            denied_addresses: networks(&options.denied_addresses)?,
+            external_auth: options.external_auth.as_ref().map(ExternalAuth::new).transpose()?,
             spec: spec.clone(),
+            options,
             jwt,
             limiter,
             contract,
         }))
     }
 
-    /// Whether it keeps anybody out.
-    pub(crate) fn is_restricted(&self) -> bool {
-        self.spec.restricts()
+    pub(crate) fn has_login(&self) -> bool {
+        self.jwt.is_some() || self.key_header.is_some() || self.external_auth.is_some()
     }
 
-    /// Checks the client, and replaces its key by its identity.
+    /// Checks the client, and removes its key. Breaks with the response of a service that keeps it out.
     pub(crate) async fn admit(
         &self,
         host: &Host,
         head: &mut Parts,
-        sender: Sender,
-    ) -> Result<Option<Arc<Identity>>, Refusal> {
-        let identity = self.identify(host, head).await?;
+        visitor: &mut Visitor,
+    ) -> Result<ControlFlow<Reply>, Refusal> {
+        let forbidden = || Refusal::new(&codes::FORBIDDEN, "the request is not allowed");
+        let address = visitor.sender.address;
+        let is_allowed =
+            self.allowed_addresses.is_empty() || Network::any_has(&self.allowed_addresses, address);
+        if !is_allowed || Network::any_has(&self.denied_addresses, address) {
+            return Err(forbidden());
+        }
+        if let Some(identity) = self.identify(host, head).await? {
+            visitor.identity = Some(identity);
+        }
+        if let Some(service) = &self.external_auth
+            && let ControlFlow::Break(reply) =
+                Box::pin(service.ask(host, &self.name, head, visitor)).await?
+        {
+            return Ok(ControlFlow::Break(reply));
+        }
         if let Some(allow) = &self.allow {
-            identity.iter().for_each(|it| drop(head.extensions.insert(Claims(it.claims.clone()))));
-            let passed = Box::pin(allow.pass(&sender.address.to_string(), head)).await;
-            passed.map_err(|_| Refusal::new(&codes::FORBIDDEN, "the request is not allowed"))?;
-        }
-        if let Some((limiter, limit)) = self.limiter.as_ref().zip(self.spec.rate_limit) {
-            let subject = identity
-                .as_ref()
-                .filter(|it| limit.is_by_subject && !it.subject.is_empty())
-                .and_then(|it| it.subject.to_str().ok());
-            let address = if subject.is_some() { String::new() } else { sender.limit_key() };
-            let decision =
-                limiter.decide(&[subject.unwrap_or_default(), &address], 1, host.world.mono());
-            if !decision.allowed {
-                let seconds =
-                    decision.retry_after.unwrap_or_default().as_millis().div_ceil(1_000).max(1);
-                return Err(Refusal::new(&codes::RATE, "too many requests have been sent")
-                    .header(header::RETRY_AFTER, seconds));
+            if let Some(identity) = &visitor.identity {
+                head.extensions.insert(Claims(identity.claims.clone()));
             }
+            allow.pass(&address.to_string(), head).await.map_err(|_| forbidden())?;
         }
-        if let Some(Identity { subject, encoded, .. }) = identity.as_deref() {
-            head.headers.insert(marks::SUBJECT, subject.clone());
-            head.headers.insert(marks::CLAIMS, encoded.clone());
+        if let Some(limiter) = &self.limiter {
+            limiter
+                .count(
+                    host,
+                    visitor.sender,
+                    visitor.identity.as_deref(),
+                    self.options.is_limit_shared,
+                )
+                .await?;
         }
-        Ok(identity)
+        Ok(ControlFlow::Continue(()))
     }
 
     async fn identify(
@@ -263,6 +317,7 @@ impl Policy {
         host: &Host,
         (head, path): (&Parts, &CanonicalPath),
         mut content: Body,
+        bytes_max: usize,
     ) -> Result<(Body, Option<Refusal>), Refusal> {
         let (Some(contract), Some((_, is_enforced))) = (&self.contract, &self.spec.openapi) else {
             return Ok((content, None));
@@ -270,7 +325,7 @@ impl Policy {
         let checked =
             match contract.check(&head.method, path.as_str(), head.uri.query(), &head.headers) {
                 Ok(rule) if rule.needs_body() => {
-                    let whole = upload::read(host, content).await?;
+                    let whole = upload::read(host, content, bytes_max).await?;
                     content = body::full(whole.clone());
                     rule.check(&whole)
                 }

@@ -1,0 +1,177 @@
+//! Sends copies of requests to backends whose responses are ignored. A copy is dropped before it can delay its original.
+
+use crate::{
+    backend::{RESPOND_WITHIN, is_of_runtime},
+    metrics,
+    rule::Rule,
+    serve::Exchange,
+};
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue, request::Parts};
+use http_body::{Body as _, Frame, SizeHint};
+use http_body_util::BodyExt;
+use outrigger_calls::{Body, BoxError, CanonicalPath, Timeouts, body};
+use outrigger_kernel::{Deadline, within};
+use outrigger_server::calls::outside::OutsideCall;
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+
+/// The copies in progress.
+static COPIES: Semaphore = Semaphore::const_new(256);
+/// The bytes of all copies that their backends have yet to take. Each part counts as a whole read buffer at least, which it keeps alive.
+static UNSENT_BYTES: Semaphore = Semaphore::const_new(32 << 20);
+const PART_BYTES_MIN: usize = 8 << 10;
+const PARTS_MAX: usize = 1_024;
+const MIRROR: HeaderName = HeaderName::from_static("outrigger-mirror");
+
+/// A part of a body; `None` is its end. A channel that closes before that breaks the copy off.
+type Part = Option<(Bytes, SemaphorePermit<'static>)>;
+
+/// Starts the copies of a request. They get its body as the original is read.
+pub(crate) fn start(
+    x: &Exchange<'_>,
+    rule: &Rule,
+    head: &Parts,
+    path: &CanonicalPath,
+    content: &mut Body,
+) {
+    for mirror in &rule.mirrors {
+        if x.host.world.random() % u64::from(mirror.denominator) >= mirror.numerator.into()
+            || is_of_runtime(path)
+        {
+            continue;
+        }
+        let Ok(permit) = COPIES.try_acquire() else {
+            metrics::mirrored(x.host, &rule.name, "dropped");
+            continue;
+        };
+        let body = copy_of(content);
+        let host = Arc::clone(x.host);
+        let trace = x.trace.clone();
+        let route = Arc::clone(&rule.name);
+        let backend = mirror.backend.clone();
+        let path = path.clone();
+        let is_grpc = x.is_grpc;
+        let Parts { method, uri, mut headers, .. } = head.clone();
+        headers.insert(MIRROR, HeaderValue::from_static("1"));
+        let sending = async move {
+            let deadline = Deadline::after(&*host.world, RESPOND_WITHIN);
+            let call = OutsideCall {
+                backend: &backend,
+                operation: &route,
+                method,
+                path: &path,
+                query: uri.query(),
+                headers,
+                names_host: false,
+                is_grpc,
+                body,
+                timeouts: Timeouts::until(deadline),
+            };
+            let reply = call.send(&host, &trace).await;
+            metrics::mirrored(&host, &route, if reply.is_ok() { "sent" } else { "failed" });
+            if let Ok(mut reply) = reply {
+                let reading = async { while let Some(Ok(_)) = reply.frame().await {} };
+                within(&*host.world, deadline, reading).await.unwrap_or_default();
+            }
+            drop(permit);
+        };
+        drop(x.host.world.spawn("mirror", Box::pin(sending)));
+    }
+}
+
+fn copy_of(content: &mut Body) -> Body {
+    if content.is_end_stream() {
+        return body::empty();
+    }
+    let (sender, parts) = mpsc::channel(PARTS_MAX);
+    let bytes_left = content.size_hint().exact();
+    *content = Body::new(Original { body: std::mem::take(content), copy: Some(sender) });
+    Body::new(Copied { parts, bytes_left })
+}
+
+struct Original {
+    body: Body,
+    /// `None` once the copy has ended or fallen behind.
+    copy: Option<mpsc::Sender<Part>>,
+}
+
+impl Original {
+    /// `None` if the copy gets no more.
+    fn pass_on(&self, frame: Option<&Result<Frame<Bytes>, BoxError>>) -> Option<()> {
+        let copy = self.copy.as_ref()?;
+        if let Some(data) = frame.map(Result::as_ref).transpose().ok()?.and_then(Frame::data_ref) {
+            let room = UNSENT_BYTES
+                .try_acquire_many(data.len().max(PART_BYTES_MIN).try_into().ok()?)
+                .ok()?;
+            copy.try_send(Some((data.clone(), room))).ok()?;
+            if !self.body.is_end_stream() {
+                return Some(());
+            }
+        }
+        drop(copy.try_send(None));
+        None
+    }
+}
+
+impl http_body::Body for Original {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if self.pass_on(frame.as_ref()).is_none() {
+            self.copy = None;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+struct Copied {
+    parts: mpsc::Receiver<Part>,
+    bytes_left: Option<u64>,
+}
+
+impl http_body::Body for Copied {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if self.is_end_stream() {
+            return Poll::Ready(None);
+        }
+        let part = ready!(self.parts.poll_recv(cx))
+            .ok_or("the original request has ended early, or its copy has fallen behind")?;
+        self.bytes_left = match &part {
+            Some((data, _)) => self.bytes_left.map(|it| it.saturating_sub(data.len() as u64)),
+            None => Some(0),
+        };
+        Poll::Ready(part.map(|(data, _)| Ok(Frame::data(data))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.bytes_left == Some(0)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.bytes_left.map(SizeHint::with_exact).unwrap_or_default()
+    }
+}

@@ -1,0 +1,91 @@
+//! Client certificates: who may issue them, and who a client with one is.
+
+use super::{TlsError, read_file};
+use crate::identity::Identity;
+use aws_lc_rs::digest::{SHA256, digest};
+use outrigger_resources::gateway::ClientValidation;
+use rustls::{
+    RootCertStore,
+    crypto::aws_lc_rs::default_provider,
+    pki_types::{CertificateDer, CertificateRevocationListDer, pem::PemObject},
+    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
+};
+use serde_json::json;
+use std::{path::Path, sync::Arc};
+use x509_parser::extensions::GeneralName;
+
+/// The content of the files `ca.crt` and `ca.crl` of a port.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Authorities {
+    roots: Vec<CertificateDer<'static>>,
+    revocations: Vec<CertificateRevocationListDer<'static>>,
+    is_optional: bool,
+}
+
+/// The items of a PEM file, or else the file itself as DER. So a file that is neither is an error later, and not an empty list.
+fn items<T: PemObject + From<Vec<u8>>>(content: Vec<u8>) -> Result<Vec<T>, TlsError> {
+    let items: Vec<T> = T::pem_slice_iter(&content).collect::<Result<_, _>>()?;
+    Ok(if items.is_empty() { vec![content.into()] } else { items })
+}
+
+impl Authorities {
+    pub(super) fn read(
+        tls_dir: &Path,
+        validation: Option<&ClientValidation>,
+    ) -> Result<Self, TlsError> {
+        let Some(validation) = validation else { return Ok(Self::default()) };
+        let mut all = Self { is_optional: validation.is_optional, ..Self::default() };
+        for folder in validation.authorities.iter().map(|name| tls_dir.join(name)) {
+            all.roots.extend(items(read_file(folder.join("ca.crt"))?)?);
+            let revocations = folder.join("ca.crl");
+            if revocations.exists() {
+                all.revocations.extend(items(read_file(revocations)?)?);
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+        if self.roots.is_empty() {
+            return Ok(WebPkiClientVerifier::no_client_auth());
+        }
+        let mut roots = RootCertStore::empty();
+        for root in &self.roots {
+            roots.add(root.clone()).map_err(|_| TlsError::NoCertificate)?;
+        }
+        let builder = WebPkiClientVerifier::builder_with_provider(
+            Arc::new(roots),
+            Arc::new(default_provider()),
+        )
+        .with_crls(self.revocations.clone())
+        // Not every authority has a list.
+        .allow_unknown_revocation_status();
+        Ok(if self.is_optional { builder.allow_unauthenticated() } else { builder }.build()?)
+    }
+}
+
+/// The holder of a certificate that has been verified.
+pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Option<Identity> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let extension = parsed.subject_alternative_name().ok().flatten();
+    let names: Vec<&str> = extension
+        .iter()
+        .flat_map(|it| &it.value.general_names)
+        .filter_map(|name| match name {
+            GeneralName::DNSName(it) | GeneralName::URI(it) | GeneralName::RFC822Name(it) => {
+                Some(*it)
+            }
+            _ => None,
+        })
+        .collect();
+    // Certificates of workloads often differ only in their alternative names.
+    let subject = match (parsed.subject().iter_common_name().next(), names.first()) {
+        (None, Some(name)) => (*name).to_owned(),
+        _ => parsed.subject().to_string(),
+    };
+    let fingerprint: String =
+        digest(&SHA256, certificate).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    Some(Identity::of(
+        json!({"sub": subject, "iss": parsed.issuer().to_string(), "names": names, "sha256": fingerprint}),
+    ))
+}

@@ -1,0 +1,259 @@
+//! The TLS of a port. Certificates are chosen by the name that a client asks for, and files are read again when they change.
+
+pub(crate) mod acme;
+mod certificate;
+mod clients;
+
+pub(crate) use clients::holder;
+
+use crate::table::{Site, Table};
+use arc_swap::{ArcSwap, ArcSwapOption};
+use certificate::{Certificate, Source};
+use clients::Authorities;
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_kernel::{Wall, World};
+use outrigger_resources::{gateway::ClientValidation, json::without_bom};
+use outrigger_server::problems::ListedProblem;
+use rustls::{
+    ServerConfig,
+    crypto::aws_lc_rs::default_provider,
+    pki_types::{CertificateDer, ServerName, UnixTime, pem},
+    server::{
+        ClientHello, ParsedCertificate, ResolvesServerCert, VerifierBuilderError,
+        danger::ClientCertVerifier,
+    },
+    sign::CertifiedKey,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+#[derive(Debug, thiserror::Error)]
+enum TlsError {
+    #[error("{}: {error}", path.display())]
+    File { path: PathBuf, error: std::io::Error },
+    #[error("a file is not in PEM format, or its key is encrypted: {0}")]
+    Pem(#[from] pem::Error),
+    #[error("a file has no valid X.509 certificate")]
+    NoCertificate,
+    #[error(transparent)]
+    Key(#[from] rustls::Error),
+    #[error(transparent)]
+    Revocations(#[from] VerifierBuilderError),
+}
+
+impl TlsError {
+    fn of(self, what: &str) -> Failure {
+        Failure::new("OUTR-0156", Exit::Usage, format!("{what} cannot be used"))
+            .why(self)
+            .help("name the folder that has it with --tls-dir")
+    }
+}
+
+fn read_file(path: PathBuf) -> Result<Vec<u8>, TlsError> {
+    std::fs::read(&path)
+        .map(|it| without_bom(&it).to_vec())
+        .map_err(|error| TlsError::File { path, error })
+}
+
+/// The certificates of a gateway, and its ports that have TLS.
+#[derive(Debug, Default)]
+pub(crate) struct Tls {
+    folder: PathBuf,
+    certificates: Vec<Arc<Certificate>>,
+    ports: BTreeMap<SocketAddr, SecurePort>,
+}
+
+#[derive(Debug)]
+struct SecurePort {
+    resolver: Arc<Resolver>,
+    validation: Option<ClientValidation>,
+    current: ArcSwap<Configured>,
+    /// Why the files of its authorities could not be used when they were last read.
+    failure: ArcSwapOption<String>,
+}
+
+#[derive(Debug)]
+struct Configured {
+    authorities: Authorities,
+    config: Arc<ServerConfig>,
+    verifier: Arc<dyn ClientCertVerifier>,
+    /// The client certificates that have been verified since the files were last read.
+    verified: Mutex<BTreeSet<Vec<u8>>>,
+}
+
+impl Tls {
+    /// The certificates that `previous` has too are taken over.
+    pub(crate) fn open(
+        table: &Table,
+        folder: &Path,
+        previous: Option<&Self>,
+    ) -> Result<Self, Failure> {
+        let mut tls = Self { folder: folder.to_owned(), ..Self::default() };
+        for (address, sites) in &table.ports {
+            let Some(first) = sites.values().find(|it| it.is_secure()) else { continue };
+            let by_host = sites
+                .iter()
+                .map(|(pattern, site)| Ok((pattern.clone(), tls.certificates_of(site, previous)?)));
+            let resolver = Arc::new(Resolver(by_host.collect::<Result<_, Failure>>()?));
+            let validation = first.options.client_validation.clone();
+            let configured = Authorities::read(folder, validation.as_ref())
+                .and_then(|it| Configured::new(it, &resolver));
+            let configured = configured.map_err(|error| error.of(&authorities_of(address)))?;
+            tls.ports.insert(
+                *address,
+                SecurePort {
+                    resolver,
+                    validation,
+                    current: ArcSwap::new(configured),
+                    failure: ArcSwapOption::empty(),
+                },
+            );
+        }
+        Ok(tls)
+    }
+
+    fn certificates_of(
+        &mut self,
+        site: &Site,
+        previous: Option<&Self>,
+    ) -> Result<Vec<Arc<Certificate>>, Failure> {
+        let listener = &site.listener;
+        let mut sources = Vec::from_iter(
+            listener.certificates.iter().map(|name| (name, Source::Folder(self.folder.join(name)))),
+        );
+        if let Some(settings) = &site.options.acme {
+            let issuer = acme::Issuer::new(&listener.hostname, settings, &self.folder);
+            sources.push((
+                &listener.hostname,
+                Source::Acme(
+                    issuer.map_err(|error| error.of("the authority of the ACME directory"))?,
+                ),
+            ));
+        }
+        let open = |(name, source): (&String, Source)| {
+            let find = |tls: &Self| tls.certificates.iter().find(|it| it.source == source).cloned();
+            if let Some(known) = find(self) {
+                return Ok(known);
+            }
+            let opened =
+                previous.and_then(find).map_or_else(|| Certificate::open(name, source), Ok);
+            let opened = opened.map_err(|error| error.of(&format!("the certificate {name}")))?;
+            self.certificates.push(Arc::clone(&opened));
+            Ok(opened)
+        };
+        sources.into_iter().map(open).collect()
+    }
+
+    /// `None` for a port without TLS.
+    pub(crate) fn config(&self, port: &SocketAddr) -> Option<Arc<ServerConfig>> {
+        Some(Arc::clone(&self.ports.get(port)?.current.load().config))
+    }
+
+    /// Whether a client with this chain, which may be empty, is let in now. Its connection may be older than a reload or a revocation.
+    pub(crate) fn admits(
+        &self,
+        port: &SocketAddr,
+        chain: &[CertificateDer<'_>],
+        world: &dyn World,
+    ) -> bool {
+        let Some(port) = self.ports.get(port) else { return true };
+        match chain.split_first() {
+            None => port.validation.as_ref().is_none_or(|it| it.is_optional),
+            Some((own, intermediates)) => {
+                port.validation.is_some()
+                    && port.current.load().verifies(own, intermediates, world.host_wall())
+            }
+        }
+    }
+
+    pub(crate) fn reload(&self, now: Wall) {
+        self.certificates.iter().for_each(|it| it.reload(now));
+        for port in self.ports.values() {
+            let reloaded =
+                Authorities::read(&self.folder, port.validation.as_ref()).and_then(|new| {
+                    if new != port.current.load().authorities {
+                        port.current.store(Configured::new(new, &port.resolver)?);
+                    }
+                    Ok(())
+                });
+            port.failure.store(reloaded.err().map(|it| Arc::new(it.to_string())));
+            port.current.load().verified().clear();
+        }
+    }
+
+    pub(crate) fn problems(&self, app: &str, now: Wall) -> Vec<ListedProblem> {
+        let of_ports = self.ports.iter().filter_map(|(address, port)| {
+            Some(certificate::not_reloaded(
+                app,
+                &authorities_of(address),
+                &port.failure.load_full()?,
+            ))
+        });
+        self.certificates.iter().flat_map(|it| it.problems(app, now)).chain(of_ports).collect()
+    }
+}
+
+fn authorities_of(address: &SocketAddr) -> String {
+    format!("the authority for clients of port {}", address.port())
+}
+
+impl Configured {
+    fn new(authorities: Authorities, resolver: &Arc<Resolver>) -> Result<Arc<Self>, TlsError> {
+        let verifier = authorities.verifier()?;
+        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(Arc::clone(&verifier))
+            .with_cert_resolver(Arc::clone(resolver) as _);
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(Arc::new(Self {
+            authorities,
+            config: Arc::new(config),
+            verifier,
+            verified: Mutex::default(),
+        }))
+    }
+
+    fn verified(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
+        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn verifies(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: Wall,
+    ) -> bool {
+        if self.verified().contains(&**own) {
+            return true;
+        }
+        let now = UnixTime::since_unix_epoch(now.since(Wall(0)));
+        let is_valid = self.verifier.verify_client_cert(own, intermediates, now).is_ok();
+        self.verified().extend(is_valid.then(|| own.to_vec()));
+        is_valid
+    }
+}
+
+/// The certificates of each listener of a port, by the pattern of its host name.
+#[derive(Debug)]
+struct Resolver(BTreeMap<String, Vec<Arc<Certificate>>>);
+
+impl ResolvesServerCert for Resolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let name = hello.server_name().unwrap_or_default();
+        let all = crate::matching::patterns(name)
+            .find_map(|it| self.0.get(it))?
+            .iter()
+            .filter_map(|it| Some(Arc::clone(&it.current.load_full()?.key)));
+        let has_name = |key: &Arc<CertifiedKey>| {
+            let parsed = ParsedCertificate::try_from(key.cert.first()?).ok()?;
+            rustls::client::verify_server_name(&parsed, &ServerName::try_from(name).ok()?).ok()
+        };
+        all.min_by_key(|key| {
+            (key.key.choose_scheme(hello.signature_schemes()).is_none(), has_name(key).is_none())
+        })
+    }
+}

@@ -1,0 +1,297 @@
+//! `Gateway`: addresses, listeners and their TLS.
+
+use super::{
+    Acme, ClientValidation, GatewayOptions, Listener, ListenerOptions, each, hostname, one_of,
+    options::Notes, section, wrong,
+};
+use crate::{
+    fields::{Fields, Report},
+    spellings,
+};
+use std::{collections::BTreeMap, net::IpAddr};
+
+const PROXY_PROTOCOL: &str = "outrigger.dev/proxy-protocol";
+const ACME: &str = "outrigger.dev/acme";
+const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+const LETS_ENCRYPT_STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
+/// The TLS options with which clouds name a certificate. Any other option may ask for a protection, so it is refused.
+const CLOUD_CERTIFICATES: [&str; 3] = [
+    "networking.gke.io/pre-shared-certs",
+    "networking.gke.io/cert-manager-certs",
+    "application-networking.k8s.aws/certificate-arn",
+];
+
+pub(super) fn read(
+    report: &mut Report,
+    spec: &mut Fields<'_>,
+    notes: &mut Notes<'_>,
+) -> Vec<Listener> {
+    // These tell a controller what to deploy.
+    for field in ["gatewayClassName", "infrastructure", "allowedListeners"] {
+        spec.get(field);
+    }
+    let mut all = GatewayOptions::default();
+    let addresses = addresses(report, spec, &mut all.notices);
+    let has_proxy_protocol = has_proxy_protocol(report, spec, notes.0);
+    let frontend =
+        section(report, spec, "tls", |report, it| section(report, it, "frontend", Frontend::read));
+    let frontend = frontend.flatten().unwrap_or_default();
+    let listeners = each(report, spec, "listeners", |report, it| {
+        if let Some(protocol @ ("TCP" | "TLS" | "UDP")) = it.text(report, "protocol") {
+            // As in the Gateway API, that costs only this listener.
+            all.notices.push(format!(
+                "the listener {} is not served: its protocol is {protocol}",
+                it.required(report, "name")
+            ));
+            while it.take_unread(|_| true).is_some() {}
+            return None;
+        }
+        let mut listener = Listener {
+            name: it.required(report, "name"),
+            addresses: addresses.clone(),
+            port: port(report, it),
+            hostname: it
+                .text(report, "hostname")
+                .map(|text| hostname(report, it, "hostname", text))
+                .unwrap_or_default(),
+            certificates: Vec::new(),
+        };
+        let kinds = section(report, it, "allowedRoutes", |report, it| {
+            route_kinds(report, it, &mut all.notices)
+        });
+        let mut options = ListenerOptions {
+            route_kinds: kinds.unwrap_or_default(),
+            has_proxy_protocol,
+            ..ListenerOptions::default()
+        };
+        section(report, it, "tls", |report, it| tls(report, it, &mut listener, &mut options));
+        let has_certificate = !listener.certificates.is_empty() || options.acme.is_some();
+        if one_of(report, it, "protocol", &["HTTP", "HTTPS"]) == Some("HTTPS") {
+            if !has_certificate {
+                // The file was written for a cloud, which holds the certificate.
+                listener.certificates.push(folder_name(report, it));
+                all.notices.push(format!(
+                    "{} names no certificate, so it takes the folder {} of --tls-dir",
+                    it.path(),
+                    listener.name
+                ));
+            }
+            options.client_validation =
+                options.client_validation.or_else(|| frontend.of(listener.port));
+        } else if has_certificate || options.client_validation.is_some() {
+            wrong(report, it, "tls", "needs the protocol HTTPS");
+        }
+        all.listeners.push(options);
+        Some(listener)
+    });
+    let listeners: Vec<_> = listeners.into_iter().flatten().collect();
+    if listeners.is_empty() {
+        wrong(
+            report,
+            spec,
+            "listeners",
+            "needs one for HTTP or HTTPS; TCP, TLS and UDP are not served",
+        );
+    }
+    frontend.refuse_unused(report, spec, &listeners, &all.listeners);
+    notes.keep(0, &all);
+    listeners
+}
+
+fn port(report: &mut Report, fields: &mut Fields<'_>) -> u16 {
+    if !fields.is_text("port") {
+        fields.missing(report, "port");
+    }
+    fields.integer(report, "port", 1..=u16::MAX).unwrap_or(0)
+}
+
+fn has_proxy_protocol(
+    report: &mut Report,
+    spec: &Fields<'_>,
+    annotations: &BTreeMap<String, String>,
+) -> bool {
+    let Some((name, value)) =
+        annotations.iter().find(|(name, _)| spellings::is_slip(name, PROXY_PROTOCOL))
+    else {
+        return false;
+    };
+    match spellings::switch(value) {
+        Ok(is_on) if name == PROXY_PROTOCOL => is_on,
+        _ => {
+            wrong(
+                report,
+                spec,
+                "listeners",
+                &format!(
+                    "cannot follow the annotation {name}: write {PROXY_PROTOCOL}: \"true\" or \"false\""
+                ),
+            );
+            false
+        }
+    }
+}
+
+fn addresses(report: &mut Report, spec: &mut Fields<'_>, notices: &mut Vec<String>) -> Vec<IpAddr> {
+    let addresses = each(report, spec, "addresses", |report, it| {
+        let kind = it.text(report, "type").unwrap_or("IPAddress");
+        let value = it.text(report, "value").unwrap_or_default();
+        if !spellings::is_slip(kind, "IPAddress") || !it.has("value") {
+            notices.push(format!("{} is for a load balancer and has no effect; without an IP address the gateway listens at 127.0.0.1", it.path()));
+            return None;
+        }
+        value
+            .parse()
+            .inspect_err(|_| wrong(report, it, "value", "is an IP address, such as 0.0.0.0"))
+            .ok()
+    });
+    addresses.into_iter().flatten().collect()
+}
+
+fn route_kinds(
+    report: &mut Report,
+    allowed: &mut Fields<'_>,
+    notices: &mut Vec<String>,
+) -> Vec<String> {
+    section(report, allowed, "namespaces", |report, it| {
+        it.get("selector");
+        if one_of(report, it, "from", &["Same", "All", "Selector"]) == Some("Selector") {
+            notices.push(format!("{} has no effect: the listener takes each route in the gateway's files that names it", it.path_of("selector")));
+        }
+    });
+    each(report, allowed, "kinds", |report, it| {
+        it.get("group");
+        it.required(report, "kind")
+    })
+}
+
+fn tls(
+    report: &mut Report,
+    tls: &mut Fields<'_>,
+    listener: &mut Listener,
+    options: &mut ListenerOptions,
+) {
+    one_of(report, tls, "mode", &["Terminate"]);
+    listener.certificates = folders(report, tls, "certificateRefs", &["Secret"]);
+    options.client_validation = section(report, tls, "frontendValidation", validation);
+    options.acme = section(report, tls, "options", acme).flatten();
+    if options.acme.is_none() {
+        return;
+    }
+    if !listener.certificates.is_empty() {
+        wrong(report, tls, "certificateRefs", "cannot be used together with ACME");
+    } else if listener.hostname.is_empty() || listener.hostname.starts_with('*') {
+        wrong(report, tls, "options", "asks for ACME, so the listener needs a hostname without *");
+    }
+}
+
+fn acme(report: &mut Report, options: &mut Fields<'_>) -> Option<Acme> {
+    for name in CLOUD_CERTIFICATES {
+        options.get(name);
+    }
+    let directory = match options.text(report, ACME)? {
+        "letsencrypt" => LETS_ENCRYPT,
+        "letsencrypt-staging" => LETS_ENCRYPT_STAGING,
+        url => url,
+    };
+    if !directory.starts_with("https://") {
+        wrong(
+            report,
+            options,
+            ACME,
+            "is letsencrypt, letsencrypt-staging, or the https URL of a directory",
+        );
+    }
+    Some(Acme {
+        directory: directory.to_owned(),
+        email: options.string(report, "outrigger.dev/acme-email"),
+        trusted_root: options.string(report, "outrigger.dev/acme-ca"),
+    })
+}
+
+fn folders(
+    report: &mut Report,
+    fields: &mut Fields<'_>,
+    name: &'static str,
+    kinds: &[&'static str],
+) -> Vec<String> {
+    each(report, fields, name, |report, it| {
+        it.get("group");
+        it.get("namespace");
+        one_of(report, it, "kind", kinds);
+        folder_name(report, it)
+    })
+}
+
+fn folder_name(report: &mut Report, fields: &mut Fields<'_>) -> String {
+    let name = fields.required(report, "name");
+    if name.contains(['/', '\\']) || name.starts_with('.') {
+        wrong(report, fields, "name", "is the name of a folder in that of --tls-dir");
+    }
+    name
+}
+
+fn validation(report: &mut Report, fields: &mut Fields<'_>) -> ClientValidation {
+    let authorities = folders(report, fields, "caCertificateRefs", &["ConfigMap", "Secret"]);
+    if authorities.is_empty() {
+        fields.missing(report, "caCertificateRefs");
+    }
+    let is_optional = fields.choice(
+        report,
+        "mode",
+        &[("AllowValidOnly", false), ("AllowInsecureFallback", true)],
+    );
+    ClientValidation { authorities, is_optional: is_optional.unwrap_or(false) }
+}
+
+/// `spec.tls.frontend`: the client certificates of all ports, and the exceptions.
+#[derive(Default)]
+struct Frontend {
+    default: Option<ClientValidation>,
+    by_port: BTreeMap<u16, Option<ClientValidation>>,
+}
+
+impl Frontend {
+    fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
+        let below = |report: &mut Report, it: &mut Fields<'_>, name| {
+            section(report, it, name, |report, it| section(report, it, "validation", validation))
+                .flatten()
+        };
+        let mut frontend = Self { default: below(report, fields, "default"), ..Self::default() };
+        each(report, fields, "perPort", |report, it| {
+            if !it.has("tls") {
+                it.missing(report, "tls");
+            }
+            if frontend.by_port.insert(port(report, it), below(report, it, "tls")).is_some() {
+                wrong(report, it, "port", "is named twice");
+            }
+        });
+        frontend
+    }
+
+    fn of(&self, port: u16) -> Option<ClientValidation> {
+        self.by_port.get(&port).unwrap_or(&self.default).clone()
+    }
+
+    /// A mistyped port would leave the intended one open.
+    fn refuse_unused(
+        &self,
+        report: &mut Report,
+        spec: &Fields<'_>,
+        listeners: &[Listener],
+        options: &[ListenerOptions],
+    ) {
+        let guarded =
+            listeners.iter().zip(options).filter(|(_, it)| it.client_validation.is_some());
+        let guarded: Vec<u16> = guarded.map(|(it, _)| it.port).collect();
+        let has_stray_port =
+            self.by_port.iter().any(|(port, it)| it.is_some() && !guarded.contains(port));
+        if has_stray_port || self.default.is_some() && guarded.is_empty() {
+            wrong(
+                report,
+                spec,
+                "tls",
+                "asks for client certificates at a port that has no HTTPS listener",
+            );
+        }
+    }
+}

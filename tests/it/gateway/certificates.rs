@@ -1,0 +1,115 @@
+//! Certificates by ACME, and those of clients.
+
+use super::*;
+
+fn openssl(folder: &Folder, arguments: &str) -> Result<()> {
+    let output =
+        Command::new("openssl").args(arguments.split(' ')).current_dir(folder.path()).output()?;
+    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+#[test]
+fn replicas_obtain_one_certificate_by_acme_and_renew_it() -> Result<()> {
+    let folder = Folder::new("acme")?;
+    let data = Folder::new("data")?;
+    let [directory, management, web, secure, other_web, other_secure] =
+        [(); 6].map(|()| ports::free());
+    servers::make_certificate(folder.path())?;
+    folder.write("pebble/ca.crt", &fs::read_to_string(folder.join("server.crt"))?)?;
+    let settings = json!({"pebble": {
+        "listenAddress": format!("127.0.0.1:{directory}"), "managementListenAddress": format!("127.0.0.1:{management}"),
+        "certificate": folder.join("server.crt"), "privateKey": folder.join("server.key"), "httpPort": web, "certificateValidityPeriod": 24,
+    }});
+    let mut pebble = Command::new("env");
+    pebble
+        .args(["PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0"])
+        .arg(tools::pebble()?)
+        .arg("-config")
+        .arg(folder.write("pebble.json", &settings.to_string())?);
+    let _pebble = servers::Process::spawn(&pebble, folder.path())?;
+    eventually("Pebble", || {
+        curl(
+            &folder,
+            &format!("--cacert server.crt -o root.crt https://localhost:{management}/roots/0"),
+        )
+    });
+    let start = |web: u16, secure: u16, directory: u16| {
+        let options = json!({"outrigger.dev/acme": format!("https://localhost:{directory}/dir"), "outrigger.dev/acme-ca": "pebble", "outrigger.dev/acme-email": "ops@example.com"});
+        let spec = json!({"listeners": [{"name": "web", "port": web}, {"name": "secure", "port": secure, "protocol": "HTTPS", "hostname": "localhost", "tls": {"options": options}}]});
+        let files = listeners(&json!({}), &spec)
+            + &route(
+                "all",
+                &["filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]"],
+            );
+        Start::gateway(web, &files)
+            .flag("--tls-dir", &folder.path().to_string_lossy())
+            .flag("--log-level", "info")
+            .data(data.path())
+            .ready()
+    };
+    let replicas = [start(web, secure, directory)?, start(other_web, other_secure, directory)?];
+    for round in 1..=2 {
+        let issued = || {
+            fs::read_to_string(folder.join("log")).unwrap().matches("Issued certificate").count()
+        };
+        wait::within(wait::SOON * 3, "the order", || (issued() >= round).then_some(()));
+        for port in [secure, other_secure] {
+            eventually("a valid certificate", || {
+                curl(&folder, &format!("--cacert root.crt https://localhost:{port}/"))
+            });
+        }
+        assert_eq!(issued(), round);
+    }
+    eventually("the renewed certificate", || {
+        replicas
+            .iter()
+            .all(|it| it.log().matches("a new certificate is in use").count() > 1)
+            .then_some(())
+    });
+    await_problem(&start(ports::free(), ports::free(), ports::free())?, "certificate-not-issued");
+    Ok(())
+}
+
+#[test]
+fn a_client_needs_a_certificate_that_is_not_revoked_and_an_expiry_is_reported() -> Result<()> {
+    let folder = Folder::new("tls")?;
+    folder.write("own/index", "")?;
+    folder.write("ca.cnf", "[ca]\ndefault_ca=own\n[own]\ndatabase=own/index\ndefault_md=sha256\ncrlnumber=number\ncertificate=own/ca.crt\nprivate_key=own/ca.key\n")?;
+    folder.write("number", "01\n")?;
+    let signed = " -CA own/ca.crt -CAkey own/ca.key -addext basicConstraints=CA:FALSE";
+    for (file, name, more) in [
+        ("own/ca", "ca", ""),
+        ("own/tls", "localhost", signed),
+        ("ada", "ada", signed),
+        ("bob", "bob", signed),
+        ("eve", "ada", ""),
+    ] {
+        openssl(
+            &folder,
+            &format!(
+                "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout {file}.key -out {file}.crt{more}"
+            ),
+        )?;
+    }
+    let port = ports::free();
+    let spec = json!({
+        "tls": {"frontend": {"default": {"validation": {"caCertificateRefs": [{"name": "own"}]}}}},
+        "listeners": [{"name": "l", "port": port, "protocol": "HTTPS", "tls": {"certificateRefs": [{"name": "own"}]}}],
+    });
+    let files =
+        listeners(&json!({}), &spec) + &guarded("mine", "{allow: request.claims.sub == 'CN=ada'}");
+    let shop = Shop::open(&files, |it| it.flag("--tls-dir", &folder.path().to_string_lossy()))?;
+    let request = format!("--cacert own/ca.crt https://localhost:{port}/mine");
+    let with = |name: &str| curl(&folder, &format!("--cert {name}.crt --key {name}.key {request}"));
+    assert!(with("ada").unwrap().contains(r#""outrigger-subject":"CN=ada""#));
+    assert_eq!([with("eve"), curl(&folder, &request)], [None, None]);
+    openssl(&folder, "ca -config ca.cnf -revoke ada.crt")?;
+    openssl(&folder, "ca -config ca.cnf -gencrl -crldays 1 -out own/ca.crl")?;
+    eventually("the revocation", || with("ada").is_none().then_some(()));
+    assert!(with("bob").unwrap().contains("ERR_GATEWAY_FORBIDDEN"));
+    openssl(&folder, "x509 -in own/tls.crt -signkey own/tls.key -days 0 -out old.crt")?;
+    fs::rename(folder.join("old.crt"), folder.join("own/tls.crt"))?;
+    await_problem(&shop.gateway, "certificate-expires");
+    Ok(())
+}
