@@ -76,7 +76,7 @@ pub use fallback::{
 pub use fault_injection::{FaultInjection, FaultSettings};
 pub use http_client::{
     BodyError, DeferredWaker, IDLE_DEFAULT, LazyTimer, REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT,
-    Timeouts, poll_read_in_budget, resolve, strip_hop_by_hop,
+    Timeouts, poll_read_in_budget, remove_headers, resolve, strip_hop_by_hop,
 };
 pub use invoke::{
     ABANDONED_AFTER, AccessList, AttemptLog, BadPath, CallOptions, CallPolicy, CallWatch, Caller,

@@ -2,12 +2,15 @@
 
 use crate::api::RUNTIME_PREFIX;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use outrigger_calls::remove_headers;
 use outrigger_server::Client;
 use std::{net::IpAddr, str::FromStr};
 
 const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+/// About how many headers the gateway and the call add, so that the map grows only once.
+const ADDED_HEADERS: usize = 12;
 /// The beginnings of the headers that only runtimes and routes set. A client's timeout could make a backend look as if it failed.
 const OF_RUNTIMES: [&str; 5] =
     [RUNTIME_PREFIX, "outrigger-", "x-envoy-", "request-timeout", "x-request-timeout"];
@@ -106,12 +109,6 @@ pub(crate) fn is_reserved(name: &HeaderName) -> bool {
     [&OF_RUNTIMES[..], &OF_PROXIES, &OF_NOBODY].iter().any(|all| begins_with_any(name, all))
 }
 
-pub(crate) fn remove_where(headers: &mut HeaderMap, is_removed: impl Fn(&HeaderName) -> bool) {
-    for name in headers.keys().filter(|name| is_removed(name)).cloned().collect::<Vec<_>>() {
-        headers.remove(name);
-    }
-}
-
 /// Removes what `client` may not say, and adds the forwarding headers.
 pub(crate) fn admit(
     headers: &mut HeaderMap,
@@ -121,7 +118,7 @@ pub(crate) fn admit(
 ) -> Sender {
     let is_trusted = |address| Network::any_has(trusted, address);
     let is_proxy = is_trusted(client.address);
-    remove_where(headers, |name| {
+    remove_headers(headers, |name| {
         is_of_runtimes(name)
             || begins_with_any(name, &OF_NOBODY)
             || begins_with_any(name, &OF_PROXIES) && (!is_proxy || name.as_str().contains('_'))
@@ -138,10 +135,14 @@ pub(crate) fn admit(
             _ => break,
         }
     }
-    chain.push_str(&client.address.to_string());
-    headers.reserve(8);
-    headers
-        .insert(FOR, HeaderValue::try_from(chain).unwrap_or(HeaderValue::from_static("unknown")));
+    let chain = if chain.is_empty() {
+        client.address_text.clone()
+    } else {
+        HeaderValue::try_from(format!("{chain}{}", client.address))
+            .unwrap_or(HeaderValue::from_static("unknown"))
+    };
+    headers.reserve(ADDED_HEADERS);
+    headers.insert(FOR, chain);
     headers.entry(HOST).or_insert_with(|| authority.clone());
     let own = HeaderValue::from_static(if client.tls_name.is_some() { "https" } else { "http" });
     Sender {

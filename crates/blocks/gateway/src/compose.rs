@@ -3,7 +3,6 @@
 use crate::{
     api::codes,
     backend::{Forward, RESPOND_WITHIN},
-    client::remove_where,
     filters::header_value,
     identity::Identity,
     matching::canonical,
@@ -11,7 +10,7 @@ use crate::{
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::{HeaderName, HeaderValue, Method, StatusCode, header};
-use outrigger_calls::{Timeouts, body};
+use outrigger_calls::{Timeouts, body, remove_headers};
 use outrigger_kernel::Deadline;
 use outrigger_resources::{
     gateway as spec,
@@ -81,7 +80,7 @@ impl Composition {
                 .iter()
                 .any(|it| name.starts_with(it))
         };
-        remove_where(&mut forward.head.headers, |name| is_of_whole(name.as_str()));
+        remove_headers(&mut forward.head.headers, |name| is_of_whole(name.as_str()));
         forward.head.headers.insert(header::ACCEPT, HeaderValue::from_static(names::JSON));
         let time = forward.rule.spec.timeout.filter(|it| !it.is_zero()).unwrap_or(RESPOND_WITHIN);
         let (forward, deadline) = (&forward, Deadline::after(&*forward.x.host.world, time));

@@ -1,8 +1,9 @@
 //! Cross-origin resource sharing. The gateway answers preflights itself, before any policy, since they carry no credentials.
 
-use crate::{client::remove_where, filters::header_value};
+use crate::filters::header_value;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use outrigger_calls::body;
+use outrigger_calls::remove_headers;
 use outrigger_resources::gateway as spec;
 use outrigger_server::http::Reply;
 
@@ -88,7 +89,7 @@ impl Cors {
             header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
         ];
-        remove_where(response, |name| own.contains(name));
+        remove_headers(response, |name| own.contains(name));
         let Some(origin) = origin.filter(|it| self.allows(it)) else { return };
         let exposed = match self.exposed == "*" && self.allows_credentials {
             true => {

@@ -1,14 +1,12 @@
 //! JSON to gRPC: sends the call that a [`Transcoder`] makes of a request, and returns its messages as JSON.
 
-use crate::{
-    backend::Forward, client::remove_where, matching::canonical, refusal::Refusal, upload,
-};
+use crate::{backend::Forward, matching::canonical, refusal::Refusal, upload};
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use outrigger_calls::{Body, BoxError, body};
+use outrigger_calls::{Body, BoxError, body, remove_headers};
 use outrigger_server::{calls::outside::OutsideCall, http::Reply, names};
 use outrigger_transcoding::{Call, Status, Transcoder};
 
@@ -74,7 +72,7 @@ fn metadata(mut headers: HeaderMap) -> Result<HeaderMap, Status> {
     headers.extend(named);
     outrigger_calls::strip_hop_by_hop(&mut headers);
     let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"-_.".contains(&it);
-    remove_where(&mut headers, |name| is_protocol(name) || !name.as_str().bytes().all(is_legal));
+    remove_headers(&mut headers, |name| is_protocol(name) || !name.as_str().bytes().all(is_legal));
     let is_base64 = |it: &HeaderValue| {
         it.to_str().is_ok_and(|it| STANDARD_NO_PAD.decode(it.trim_end_matches('=')).is_ok())
     };

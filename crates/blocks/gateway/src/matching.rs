@@ -6,7 +6,10 @@ use outrigger_calls::CanonicalPath;
 use outrigger_resources::gateway::{Match, PathMatch, ValueMatch};
 use outrigger_server::http::Query;
 use regex::Regex;
-use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+use std::{cmp::Reverse, sync::Arc};
+
+/// Its keys come from the routes, not from clients, so a fast hash is safe.
+type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// What rules look at.
 #[derive(Clone, Copy, Debug)]

@@ -50,11 +50,12 @@ pub(crate) fn served(
     let app = host.metrics.labels();
     let took = started.elapsed(&*host.world);
     let route = x.entry.map_or("", |it| &it.rule.name);
+    let label = x.entry.map_or("".into(), |it| LabelValue::from(&it.rule.name));
     families
         .requests
-        .of(app, [route, status.as_str(), code.unwrap_or_default()].map(LabelValue::shared))
+        .of(app, [label.clone(), status.as_u16().into(), code.unwrap_or_default().into()])
         .add(1);
-    families.latency.of(app, [LabelValue::shared(route)]).observe(took);
+    families.latency.of(app, [label]).observe(took);
     let (method, path) = (head.method.as_str(), head.uri.path());
     if host.settings.log_requests || host.configuration.load().api_logging.enabled == Some(true) {
         let (trace_id, duration_us) = (

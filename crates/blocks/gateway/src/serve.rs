@@ -3,7 +3,7 @@
 use crate::{
     api::{RUNTIME_PREFIX, codes},
     backend::Forward,
-    client::{self, Sender, remove_where},
+    client::{self, Sender},
     compression, download, filters,
     matching::{Asked, Entry, canonical},
     metrics, mirror,
@@ -20,7 +20,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, header, request::Parts, uri::Authority,
 };
-use outrigger_calls::{Body, CanonicalPath, body, marks, strip_hop_by_hop};
+use outrigger_calls::{Body, CanonicalPath, body, marks, remove_headers, strip_hop_by_hop};
 use outrigger_resilience::sticky_key;
 use outrigger_server::{
     Client, FoldedPath, Host, Upgrading, fresh_id,
@@ -266,7 +266,7 @@ impl<'a> Exchange<'a> {
             forward.answer(backend, body, upgrading, self.visitor.identity.as_deref()).await?;
         download::watch(self.host, &backend.name, reply.body_mut());
         self.session.iter_mut().for_each(|it| it.note_instance(&reply));
-        remove_where(reply.headers_mut(), is_internal);
+        remove_headers(reply.headers_mut(), is_internal);
         backend.response.apply(reply.headers_mut());
         Ok(reply)
     }

@@ -1,7 +1,9 @@
 //! The channel to one app instance: a connection pool with a concurrency limit.
 
+mod callbacks;
 mod settings;
 
+pub use callbacks::CallbackTest;
 pub use settings::ChannelSettings;
 
 use super::{AppProtocol, Requirements, requirements::REQUIREMENTS};
@@ -86,11 +88,6 @@ impl fmt::Debug for ResponseHook {
     }
 }
 
-/// Tells whether the runtime itself calls the app at a path; `None` while it does not know.
-pub type CallbackTest = Box<dyn Fn(&str) -> Option<bool> + Send + Sync>;
-
-type RequestTest = Box<dyn Fn(&Parts) -> Option<bool> + Send + Sync>;
-
 /// The channel to one app instance.
 pub struct AppChannel {
     route: ArcSwap<Route>,
@@ -114,7 +111,7 @@ pub struct AppChannel {
     inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
     response_hook: OnceLock<ResponseHook>,
     unanswered_hook: OnceLock<UnansweredHook>,
-    is_callback: OnceLock<RequestTest>,
+    is_callback: OnceLock<callbacks::RequestTest>,
     watch: ArcSwapOption<Arc<dyn CallWatch>>,
     version: ArcSwap<String>,
     pub(crate) no_retry: NoRetryTraces,
@@ -413,16 +410,6 @@ impl AppChannel {
         self.unanswered_hook.get_or_init(|| Box::new(hook));
     }
 
-    /// Keeps calls from a gateway away from the paths that pass `test`. Only the first call has an effect.
-    pub fn hide_callbacks(&self, test: CallbackTest) {
-        self.hide_requests(move |head| test(head.uri.path()));
-    }
-
-    /// The same with a test that sees the whole head of a request.
-    pub fn hide_requests(&self, test: impl Fn(&Parts) -> Option<bool> + Send + Sync + 'static) {
-        drop(self.is_callback.set(Box::new(test)));
-    }
-
     /// Replaces the watch of the app's invocations.
     pub fn set_watch(&self, watch: Option<Arc<dyn CallWatch>>) {
         self.watch.store(watch.map(Arc::new));
@@ -435,21 +422,6 @@ impl AppChannel {
 
     pub(crate) fn version(&self) -> arc_swap::Guard<Arc<String>> {
         self.version.load()
-    }
-
-    /// The response in place of the app's, if a call from a gateway is for a callback.
-    fn refuse_callback(&self, head: &Parts) -> Result<Option<Response<Body>>, CallError> {
-        let Some(test) =
-            self.is_callback.get().filter(|_| head.headers.contains_key(marks::GATEWAY))
-        else {
-            return Ok(None);
-        };
-        let is_callback =
-            test(head).ok_or_else(|| CallError::Away { app: self.pool().name().to_owned() })?;
-        let refusal = || {
-            Response::builder().status(404).header(marks::CALLBACK, "1").body(body::empty()).ok()
-        };
-        Ok(is_callback.then(refusal).flatten())
     }
 
     /// Replaces the filter that invocations pass before the app's inbound limits.

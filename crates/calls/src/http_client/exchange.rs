@@ -27,7 +27,7 @@ use http::{
     uri::{Authority, PathAndQuery, Scheme},
 };
 use outrigger_kernel::BoxFuture;
-use std::{error::Error, io, sync::Arc, time::Duration};
+use std::{error::Error, io, pin::pin, sync::Arc, time::Duration};
 
 /// A later close has not crossed the request on its way. A server that closes without having read the request resets the connection.
 const CROSSES_WITHIN: Duration = Duration::from_millis(500);
@@ -97,13 +97,11 @@ impl Pool {
         let may_repeat = is_idempotent(request.method())
             && outgoing.head.extensions.get::<crate::SentOnce>().is_none();
         let waiting = IdleTimeout::before_response(timeouts);
-        let exchanged = with_idle_timeout(
-            &**self.world(),
-            waiting,
-            || traffic.written(),
-            connection.exchange(request),
-        )
-        .await;
+        let exchanged = {
+            // Pinned here, since each future around it would hold it twice, and copy it.
+            let exchange = pin!(connection.exchange(request));
+            with_idle_timeout(&**self.world(), waiting, || traffic.written(), exchange).await
+        };
         let failed = match exchanged {
             Err(_timed_out) => return Err(Next::Fail(self.timeout_error(Phase::Answer))),
             Ok(Ok((response, _))) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {

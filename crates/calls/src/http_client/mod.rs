@@ -44,7 +44,7 @@ pub use polling::{DeferredWaker, LazyTimer};
 pub(crate) use pool::{Pool, PoolSettings};
 pub use read_budget::poll_read_in_budget;
 pub(crate) use request::{Outgoing, Upload, correct_length, is_grpc};
-pub use request::{REPLAY_BYTES_MAX, strip_hop_by_hop};
+pub use request::{REPLAY_BYTES_MAX, remove_headers, strip_hop_by_hop};
 pub use resolver::resolve;
 pub(crate) use retry_buffer::{RetryMemory, Spare};
 pub(crate) use timeouts::NEVER;

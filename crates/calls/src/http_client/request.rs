@@ -9,10 +9,7 @@ use crate::{Body, BoxError, CallError, body, peers::CallInfo};
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request,
-    header::{
-        CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION,
-        TE, TRANSFER_ENCODING, UPGRADE,
-    },
+    header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, TE},
     request::Parts,
 };
 use http_body::{Body as _, Frame};
@@ -28,18 +25,14 @@ use std::{
 pub const REPLAY_BYTES_MAX: usize = 64 * 1024;
 
 /// Headers of one connection, besides `TE` and those that `Connection` names.
-static HOP_BY_HOP: [HeaderName; 9] = [
-    CONNECTION,
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("proxy-connection"),
-    PROXY_AUTHENTICATE,
-    PROXY_AUTHORIZATION,
-    TRANSFER_ENCODING,
-    UPGRADE,
-    HeaderName::from_static("http2-settings"),
-    // This runtime's server has answered it by reading the body, which is forwarded without waiting.
-    EXPECT,
-];
+fn is_hop_by_hop(name: &HeaderName) -> bool {
+    matches!(
+        name.as_str(),
+        "connection" | "keep-alive" | "proxy-connection" | "proxy-authenticate" | "proxy-authorization" | "transfer-encoding" | "upgrade" | "http2-settings"
+            // This runtime's server has answered it by reading the body, which is forwarded without waiting.
+            | "expect"
+    )
+}
 
 /// An outgoing request.
 #[derive(Debug)]
@@ -205,7 +198,7 @@ pub(super) fn single_frame(frame: Result<Frame<Bytes>, BoxError>) -> Body {
 /// Removes the hop-by-hop headers. `TE: trailers` stays, because trailers (and gRPC) depend on it.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     // Most messages have none, and one pass over the headers is cheaper than a lookup for each name.
-    if !headers.keys().any(|name| *name == TE || HOP_BY_HOP.contains(name)) {
+    if !headers.keys().any(|name| *name == TE || is_hop_by_hop(name)) {
         return;
     }
     strip_named_by_connection(headers);
@@ -214,7 +207,14 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    for name in &HOP_BY_HOP {
+    remove_headers(headers, is_hop_by_hop);
+}
+
+/// Removes the headers that pass a test. One pass over a message's few headers is cheaper than hashing each name that might be there.
+pub fn remove_headers(headers: &mut HeaderMap, is_removed: impl Fn(&HeaderName) -> bool) {
+    let mut found = headers.keys().filter(|name| is_removed(name)).cloned();
+    let Some(first) = found.next() else { return };
+    for name in found.collect::<Vec<_>>().into_iter().chain([first]) {
         headers.remove(name);
     }
 }
@@ -224,6 +224,8 @@ fn strip_named_by_connection(headers: &mut HeaderMap) {
         .get_all(CONNECTION)
         .iter()
         .flat_map(names)
+        // The usual value, which is removed anyway.
+        .filter(|name| *name != "keep-alive")
         .filter_map(|name| HeaderName::from_bytes(name.as_bytes()).ok())
         // `Connection` must not remove the headers that frame or route the message.
         .filter(|name| *name != TE && *name != CONTENT_LENGTH && *name != http::header::HOST)

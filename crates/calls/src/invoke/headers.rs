@@ -70,9 +70,7 @@ impl HeaderEdits<'_> {
     /// Applies the edits, in an order that leaves no value of the caller's under a name in `set`.
     pub(crate) fn apply(self, headers: &mut HeaderMap) {
         strip_hop_by_hop(headers);
-        for name in self.remove {
-            headers.remove(name);
-        }
+        crate::remove_headers(headers, |name| self.remove.contains(name));
         // Three more for `forwarding`, so that the map grows at most once.
         headers.reserve(self.set.len() + 3);
         for (name, value) in self.set {
@@ -86,6 +84,19 @@ impl HeaderEdits<'_> {
 
 /// The earliest deadline that the caller's timeout headers set, if any.
 pub(crate) fn named_deadline(headers: &HeaderMap, now: Mono) -> Option<Deadline> {
+    // Most requests have none, which one pass shows more cheaply than four lookups.
+    let is_timeout = |name: &HeaderName| {
+        matches!(
+            name.as_str(),
+            header::GRPC_TIMEOUT
+                | header::TIMEOUT_MS
+                | header::ENVOY_TIMEOUT_MS
+                | header::REQUEST_TIMEOUT
+        )
+    };
+    if !headers.keys().any(is_timeout) {
+        return None;
+    }
     let read = |name: &HeaderName, parse: fn(&str) -> Option<Duration>| {
         headers.get(name).and_then(|value| parse(value.to_str().ok()?))
     };

@@ -453,9 +453,13 @@ fn unreadable(name: &HeaderName) -> CallError {
 }
 
 fn joined(parts: &[&str]) -> HeaderValue {
-    let encoded = parts.iter().map(|part| utf8_percent_encode(part, VALUE_ESCAPES).to_string());
-    HeaderValue::try_from(encoded.collect::<Vec<_>>().join("/"))
-        .unwrap_or_else(|_| HeaderValue::from_static(""))
+    let mut text = String::with_capacity(parts.iter().map(|part| part.len() + 1).sum());
+    for part in parts {
+        text.extend(utf8_percent_encode(part, VALUE_ESCAPES));
+        text.push('/');
+    }
+    text.pop();
+    HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
 /// Splits a header value made by [`joined`]; `None` if the header is absent.
@@ -473,9 +477,9 @@ fn parts<const N: usize>(
 
 /// Removes the peer headers.
 pub(crate) fn strip(headers: &mut HeaderMap) {
-    for name in &PEER_HEADERS {
-        headers.remove(name);
-    }
+    crate::remove_headers(headers, |name| {
+        name.as_str().starts_with("outrigger-peer-") && PEER_HEADERS.contains(name)
+    });
 }
 
 /// The wire names of error kinds; a name is never reused for another kind.

@@ -32,11 +32,12 @@ pub(super) struct ObservedBody {
     bytes_left: Option<u64>,
     failure: Option<String>,
     status: StatusCode,
-    /// The callee and the method in metrics.
-    labels: (String, Method),
+    /// The method in metrics.
+    method: Method,
     host: Arc<Host>,
-    /// The target's namespace and name, the method and the path.
-    names: [String; 4],
+    /// The target's namespace and name, the method, the path, and the callee in metrics, in one allocation.
+    names: String,
+    name_lengths: [usize; 5],
     trace: (Option<TraceContext>, bool),
     attempts: u32,
     call: CallFacts,
@@ -71,14 +72,16 @@ impl ObservedBody {
         if let Some(spans) = &spans {
             response.extensions_mut().insert(Arc::clone(spans));
         }
+        let names = [head.target.0, head.target.1, head.method, head.operation, callee];
         *response.body_mut() = Body::new(Self {
             body,
             bytes_left,
             failure: None,
             status: response.status(),
-            labels: (callee.to_owned(), method.clone()),
+            method: method.clone(),
             host: Arc::clone(host),
-            names: [head.target.0, head.target.1, head.method, head.operation].map(String::from),
+            names: names.concat(),
+            name_lengths: names.map(str::len),
             trace: (head.trace, head.continues_trace),
             attempts: head.attempts,
             call: head.call,
@@ -132,7 +135,11 @@ impl http_body::Body for ObservedBody {
 
 impl Drop for ObservedBody {
     fn drop(&mut self) {
-        let [namespace, target, method, operation] = &self.names;
+        let mut end = 0;
+        let [namespace, target, method, operation, callee] = self.name_lengths.map(|length| {
+            end += length;
+            &self.names[end - length..end]
+        });
         let took = self.started.elapsed(&*self.host.world);
         // A caller that leaves at once has wanted only the head.
         let has_waited = took.saturating_sub(self.head_took) >= ABANDONED_AFTER;
@@ -143,7 +150,7 @@ impl Drop for ObservedBody {
             spans.fail(cause);
         }
         let outcome = Outcome::of(self.failure.as_ref());
-        self.host.metrics.invoked(&self.labels.0, &self.labels.1, self.status, took);
+        self.host.metrics.invoked(callee, &self.method, self.status, took);
         self.host.metrics.observe(&Observation {
             method,
             operation,

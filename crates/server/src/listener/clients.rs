@@ -9,7 +9,7 @@ use super::{
     timeouts::{InFlight, RequestCount, TimeoutStream},
 };
 use crate::Host;
-use http::{Request, Response, header::UPGRADE};
+use http::{HeaderValue, Request, Response, header::UPGRADE};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use hyper_util::{rt::TokioIo, server::graceful::GracefulConnection};
 use outrigger_calls::{Body, body};
@@ -39,6 +39,8 @@ const STREAM_UNSENT_BYTES: usize = 16 << 10;
 pub struct Client {
     /// Its address.
     pub address: IpAddr,
+    /// The same as a header's value.
+    pub address_text: HeaderValue,
     /// With TLS, the name that it has asked for, which may be empty.
     pub tls_name: Option<String>,
     /// Its certificate chain, which the port's configuration has accepted; empty if it has none.
@@ -99,22 +101,24 @@ async fn handshake(
     requests: &dyn ClientRequests,
     permit: Option<OwnedSemaphorePermit>,
 ) -> io::Result<(Either<Socket, Box<TlsStream<Socket>>>, Client)> {
-    let address = match (client(&socket), &socket) {
+    let mut address = match (client(&socket), &socket) {
         (Some(address), _) => address.to_canonical(),
         // A connection that was reset must not pass for a local one.
         (None, Either::Left(_)) => return Err(io::ErrorKind::NotConnected.into()),
         (None, Either::Right(_)) => Ipv4Addr::LOCALHOST.into(),
     };
-    let mut client = Client { address, tls_name: None, certificates: Vec::new(), _permit: permit };
     if let Either::Left(tcp) = &mut socket {
         drop(outrigger_platform::limit_unsent_bytes(
             &socket2::SockRef::from(&*tcp),
             KERNEL_UNSENT_BYTES,
         ));
         if requests.expects_proxy_header(address) {
-            client.address = proxy_protocol::read_client(tcp).await?.unwrap_or(address);
+            address = proxy_protocol::read_client(tcp).await?.unwrap_or(address);
         }
     }
+    let address_text = HeaderValue::try_from(address.to_string()).map_err(io::Error::other)?;
+    let mut client =
+        Client { address, address_text, tls_name: None, certificates: Vec::new(), _permit: permit };
     let Some(tls) = requests.tls() else { return Ok((Either::Left(socket), client)) };
     let stream = TlsAcceptor::from(tls).accept(socket).await?;
     let (_, session) = stream.get_ref();

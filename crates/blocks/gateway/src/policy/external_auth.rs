@@ -3,7 +3,7 @@
 use super::{Outage, Visitor};
 use crate::{
     api::codes,
-    client::{self, is_spelling_of, remove_where},
+    client::{self, is_spelling_of},
     filters::header_value,
     identity::Identity,
     matching::header_name,
@@ -12,7 +12,7 @@ use crate::{
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header, request::Parts,
 };
-use outrigger_calls::{ServiceUrl, body, strip_hop_by_hop};
+use outrigger_calls::{ServiceUrl, body, remove_headers, strip_hop_by_hop};
 use outrigger_resources::gateway as spec;
 use outrigger_server::{Host, http::Reply, names};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -81,7 +81,7 @@ impl ExternalAuth {
         }
         let answer = response.headers();
         for name in &self.passed {
-            remove_where(&mut head.headers, |given| is_spelling_of(given, name));
+            remove_headers(&mut head.headers, |given| is_spelling_of(given, name));
             for value in answer.get_all(name) {
                 head.headers.append(name, value.clone());
             }
@@ -104,7 +104,7 @@ impl ExternalAuth {
 
     fn question(&self, head: &Parts, visitor: &Visitor) -> HeaderMap {
         let mut headers = head.headers.clone();
-        remove_where(&mut headers, |name| {
+        remove_headers(&mut headers, |name| {
             // These are about the client's own resource, and could make the service respond with 304 or 416.
             let is_of_resource = ["if-", "content-", "range", names::IDEMPOTENCY_KEY]
                 .iter()

@@ -3,7 +3,7 @@
 use prometheus_client::encoding::{EncodeLabel, EncodeLabelSet, LabelSetEncoder};
 use std::{
     fmt,
-    hash::{Hash, Hasher},
+    hash::{BuildHasher, Hash, Hasher},
     sync::Arc,
 };
 
@@ -122,8 +122,10 @@ impl<const N: usize> Eq for LabelSet<N> {}
 
 impl<const N: usize> Hash for LabelSet<N> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.app.id().hash(state);
-        self.values.hash(state);
+        // The library's hasher is slow for many small writes. A family has few series, so collisions cannot be made to matter.
+        state.write_u64(
+            foldhash::fast::FixedState::default().hash_one((self.app.id(), &self.values)),
+        );
     }
 }
 
