@@ -63,7 +63,7 @@ impl FoldedPath {
     /// Whether a request for it has the very form of a callback. An app may have that handler before it has a job or hosts an actor.
     fn has_form_of_callback(&self, method: &http::Method) -> bool {
         match self.0.split_once('/') {
-            Some(("job", name)) => !method.is_safe() && !name.contains('/'),
+            Some(("job", _)) => !method.is_safe(),
             Some(("actors", rest)) => rest.split('/').skip(2).any(|it| it == "method"),
             _ => self.is_reserved(),
         }

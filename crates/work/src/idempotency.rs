@@ -293,8 +293,9 @@ impl Keys {
         match known.or(may_have_expired.then_some(Known::Interrupted)) {
             Some(Known::Interrupted) if request.repeats_interrupted => {}
             // The step shares this effect from now on, which its compensation has to know.
-            Some(Known::Answered(_)) if !self.join_step(&tx, request).await? => {
-                return Ok(Some(Known::Undone));
+            Some(answered @ Known::Answered(_)) => {
+                let is_open = self.join_step(&tx, request).await?;
+                return Ok(Some(if is_open { answered } else { Known::Undone }));
             }
             Some(known) => return Ok(Some(known)),
             None => {}

@@ -99,13 +99,24 @@ fn a_client_needs_a_certificate_that_is_not_revoked_and_an_expiry_is_reported() 
     });
     let files =
         listeners(&json!({}), &spec) + &guarded("mine", "{allow: request.claims.sub == 'CN=ada'}");
+    let with_http = files.replace(r#""listeners":["#, r#""listeners":[{"name":"web","port":1},"#);
+    let mut refused = Start::gateway(port, &with_http).launch()?;
+    assert!(
+        !refused.wait(wait::SOON)?.success()
+            && refused.log().contains("without client certificates")
+    );
     let shop = Shop::open(&files, |it| it.flag("--tls-dir", &folder.path().to_string_lossy()))?;
     let request = format!("--cacert own/ca.crt https://localhost:{port}/mine");
     let with = |name: &str| curl(&folder, &format!("--cert {name}.crt --key {name}.key {request}"));
     assert!(with("ada").unwrap().contains(r#""outrigger-subject":"CN=ada""#));
     assert_eq!([with("eve"), curl(&folder, &request)], [None, None]);
+    openssl(&folder, "ca -config ca.cnf -gencrl -crldays 1 -out old.crl")?;
     openssl(&folder, "ca -config ca.cnf -revoke ada.crt")?;
-    openssl(&folder, "ca -config ca.cnf -gencrl -crldays 1 -out own/ca.crl")?;
+    openssl(&folder, "ca -config ca.cnf -gencrl -crldays 1 -out new.crl")?;
+    folder.write(
+        "own/ca.crl",
+        &["old.crl", "new.crl"].map(|it| fs::read_to_string(folder.join(it)).unwrap()).concat(),
+    )?;
     eventually("the revocation", || with("ada").is_none().then_some(()));
     assert!(with("bob").unwrap().contains("ERR_GATEWAY_FORBIDDEN"));
     openssl(&folder, "x509 -in own/tls.crt -signkey own/tls.key -days 0 -out old.crt")?;

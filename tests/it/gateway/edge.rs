@@ -27,7 +27,7 @@ fn the_proxy_protocol_names_the_client_for_address_lists_and_the_log() -> Result
         header.chunks(5).try_for_each(|part| connection.raw(part)).ok()?;
         Some(
             connection
-                .request("GET", "/office", &[("x-forwarded-for", "192.0.2.9")], b"")
+                .request("GET", "/office", &[("x-forwarded-for", "\u{e9}, 192.0.2.9")], b"")
                 .ok()?
                 .status,
         )
@@ -58,7 +58,11 @@ fn several_policies_limit_compress_and_number_a_request() -> Result<()> {
     let packed = shop.get("/large", &[("accept-encoding", "gzip")]);
     assert_eq!(
         [plain.header("vary"), packed.header("etag")],
-        [Some("accept-encoding"), Some("W/\"7\"")]
+        [Some("accept-encoding"), Some("\"7+gzip\"")]
+    );
+    assert_eq!(
+        shop.get("/large/a", &[("if-match", "\"7+gzip\"")]).json()["headers"]["if-match"],
+        "\"7\""
     );
     assert!(packed.body.len() * 20 < plain.body.len());
     for version in ["--http1.1", "--http2-prior-knowledge"] {

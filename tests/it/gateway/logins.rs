@@ -87,6 +87,11 @@ fn tokens_of_tenants_in_cookies_and_with_many_groups_pass() -> Result<()> {
             .map(|it| shop.get("/wide", &[("cookie", &format!("a=b; login={it}"))]).status),
         [403, 200, 401]
     );
+    let both = shop.get(
+        "/narrow",
+        &[("authorization", &format!("Bearer {small}")), ("cookie", "a=b; login=forged")],
+    );
+    assert_eq!(both.json()["headers"]["cookie"], "a=b");
     let omitted = ["/narrow", "/narrow", "/wide"]
         .map(|it| get(it, &large).json()["headers"]["outrigger-claims-omitted"].take());
     assert_eq!(omitted, [json!("groups"), json!("groups"), Value::Null]);

@@ -47,7 +47,10 @@ impl Forward<'_> {
         let target_bytes = self.path.as_str().len() + self.head.uri.query().map_or(0, str::len);
         let mut shortened =
             identity.and_then(|it| Shortened::of(&self.head.headers, target_bytes, it));
-        if let Some(known) = shortened.take_if(|it| backend.head_limit.refuses(it.full_bytes)) {
+        let is_asked_for = || self.rule.policies.iter().any(|it| it.options.omits_large_claims);
+        if let Some(known) =
+            shortened.take_if(|it| is_asked_for() || backend.head_limit.refuses(it.full_bytes))
+        {
             self.head.headers = known.headers;
         }
         let transcoder = self.rule.policies.iter().find_map(|it| it.transcoder.as_ref());
@@ -71,12 +74,14 @@ impl Forward<'_> {
             Content::Streamed(body, ending) => (body, None, Some(ending)),
         };
         let headers = std::mem::take(&mut self.head.headers);
-        let sent = self.send(self.call(headers, body)).await;
+        let call = self.call(headers, body);
+        let timeouts = call.timeouts;
+        let sent = self.send(call).await;
         let reply =
             sent.map_err(|refusal| ending.and_then(|it| it.get().cloned()).unwrap_or(refusal))?;
         match shortened {
-            Some(shortened) if is_refusal_of_head(&reply) => {
-                Box::pin(self.send_shortened(backend, shortened, whole, reply)).await
+            Some(shortened) if is_refusal_of_head(&self.head.method, &reply) => {
+                Box::pin(self.send_shortened(backend, shortened, whole, timeouts, reply)).await
             }
             _ => Ok(reply),
         }
@@ -88,18 +93,23 @@ impl Forward<'_> {
         backend: &Backend,
         shortened: Shortened,
         whole: Option<bytes::Bytes>,
+        timeouts: Timeouts,
         refused: Reply,
     ) -> Result<Reply, Refusal> {
-        let is_certain = refused.status() == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+        let is_certain = refused.status() != StatusCode::BAD_REQUEST;
         let reply = match whole {
             Some(whole) => {
                 // It may hold the app's only place for a call.
                 drop(refused);
-                self.send(self.call(shortened.headers, body::full(whole))).await?
+                self.send(OutsideCall {
+                    timeouts,
+                    ..self.call(shortened.headers, body::full(whole))
+                })
+                .await?
             }
             None => refused,
         };
-        if is_certain || !is_refusal_of_head(&reply) {
+        if is_certain || reply.status().is_success() {
             backend.head_limit.note_refusal(self.backend, shortened.full_bytes);
         }
         Ok(reply)

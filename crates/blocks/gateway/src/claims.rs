@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const HEAD_BYTES_SAFE: usize = 7_000;
 /// A claim up to this size is never left out.
 const CLAIM_BYTES_KEPT: usize = 256;
+const RESOURCE_EXHAUSTED: &str = "8";
 const OMITTED: HeaderName = HeaderName::from_static("outrigger-claims-omitted");
 
 /// The size of the smallest head that a backend has refused.
@@ -73,14 +74,20 @@ impl Shortened {
     }
 }
 
-/// Whether a server may have refused the head for its size. Tomcat, nginx and others say 400, on a page of their own.
-pub(crate) fn is_refusal_of_head(reply: &Reply) -> bool {
+/// Whether a server may have refused the head for its size. Tomcat, nginx and others say 400, on a page of their own. So may a
+/// handler that has had an effect, so a 400 counts only for a safe method.
+pub(crate) fn is_refusal_of_head(method: &http::Method, reply: &Reply) -> bool {
     let is_of_app = || {
         reply
             .headers()
             .get(header::CONTENT_TYPE)
             .is_some_and(|it| !it.as_bytes().starts_with(b"text/"))
     };
-    reply.status() == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE
-        || reply.status() == StatusCode::BAD_REQUEST && !is_of_app()
+    // gRPC's C core has no code of its own for this.
+    let text = |name| reply.headers().get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let is_of_grpc =
+        text("grpc-status") == RESOURCE_EXHAUSTED && text("grpc-message").contains("metadata size");
+    is_of_grpc
+        || reply.status() == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE
+        || reply.status() == StatusCode::BAD_REQUEST && method.is_safe() && !is_of_app()
 }

@@ -123,15 +123,28 @@ pub(crate) fn admit(
             || begins_with_any(name, &OF_NOBODY)
             || begins_with_any(name, &OF_PROXIES) && (!is_proxy || name.as_str().contains('_'))
     });
-    let (mut chain, mut address) = (String::new(), client.address);
-    chain.extend(
-        headers.get_all(FOR).iter().flat_map(|it| [it.to_str().unwrap_or("unknown"), ", "]),
-    );
+    let mut address = client.address;
+    let mut chain = String::new();
+    for value in headers.get_all(FOR) {
+        // A proxy appends to what its client has sent, so a strange byte must not cost the whole value.
+        chain.extend(
+            value
+                .as_bytes()
+                .iter()
+                .map(|byte| if byte.is_ascii() { char::from(*byte) } else { '?' }),
+        );
+        chain.push_str(", ");
+    }
     for hop in chain.rsplit(',').map(str::trim).filter(|it| !it.is_empty()) {
         let hop =
             hop.parse::<IpAddr>().or_else(|_| hop.parse().map(|it: std::net::SocketAddr| it.ip()));
         match hop {
             Ok(hop) if is_trusted(address) => address = hop.to_canonical(),
+            // A client that the proxy cannot name must not pass for the proxy.
+            Err(_) if is_trusted(address) => {
+                address = std::net::Ipv4Addr::UNSPECIFIED.into();
+                break;
+            }
             _ => break,
         }
     }

@@ -18,6 +18,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 static ENCODERS: Semaphore = Semaphore::const_new(128);
 /// Higher levels take much more time for a few percent.
 const LEVEL: flate2::Compression = flate2::Compression::new(3);
+/// Ends the entity tag of a compressed response. It differs from that of Apache, which may be the backend.
+const TAG_ENDING: &str = "+gzip\"";
 /// The endings of the media types that are text, besides `text/*`.
 const TEXT_ENDINGS: [&str; 4] = ["json", "xml", "javascript", "yaml"];
 
@@ -38,6 +40,20 @@ pub(crate) fn accepts_gzip(request: &HeaderMap) -> bool {
         })
     };
     weight_of("gzip").or_else(|| weight_of("*")).is_some_and(|weight: f32| weight > 0.0)
+}
+
+/// Gives the conditions of a request the entity tags that the backend knows.
+pub(crate) fn restore_tags(request: &mut HeaderMap) {
+    for (_, value) in request
+        .iter_mut()
+        .filter(|(name, _)| [header::IF_MATCH, header::IF_NONE_MATCH].contains(name))
+    {
+        if let Ok(text) = value.to_str()
+            && let Ok(restored) = text.replace(TAG_ENDING, "\"").try_into()
+        {
+            *value = restored;
+        }
+    }
 }
 
 fn applies(settings: &Compression, headers: &HeaderMap) -> bool {
@@ -81,12 +97,13 @@ pub(crate) fn apply(settings: &Compression, is_accepted: bool, reply: &mut Reply
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::ACCEPT_RANGES);
     headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    // A strong tag promises the same bytes.
+    // A strong tag promises the same bytes. A weak one would fail every `If-Match`.
     if let Some(tag) = headers.get_mut(header::ETAG)
         && !tag.as_bytes().starts_with(b"W/")
-        && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
+        && let Some(start) = tag.as_bytes().strip_suffix(b"\"")
+        && let Ok(own) = HeaderValue::from_bytes(&[start, TAG_ENDING.as_bytes()].concat())
     {
-        *tag = weak;
+        *tag = own;
     }
     let plain = std::mem::take(reply.body_mut());
     *reply.body_mut() = Body::new(Gzip {

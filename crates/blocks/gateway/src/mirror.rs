@@ -9,7 +9,7 @@ use crate::{
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, request::Parts};
 use http_body::{Body as _, Frame, SizeHint};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Limited};
 use outrigger_calls::{Body, BoxError, CanonicalPath, Timeouts, body};
 use outrigger_kernel::{Deadline, within};
 use outrigger_server::calls::outside::OutsideCall;
@@ -49,7 +49,10 @@ pub(crate) fn start(
             metrics::mirrored(x.host, &rule.name, "dropped");
             continue;
         };
-        let body = copy_of(content);
+        let bytes_max =
+            if x.is_grpc { rule.own_body_bytes_max() } else { Some(rule.body_bytes_max(x.host)) };
+        // A body that is too large is still read to its end, to be discarded.
+        let body = Body::new(Limited::new(copy_of(content), bytes_max.unwrap_or(usize::MAX)));
         let host = Arc::clone(x.host);
         let trace = x.trace.clone();
         let route = Arc::clone(&rule.name);
@@ -101,20 +104,19 @@ struct Original {
 }
 
 impl Original {
-    /// `None` if the copy gets no more.
-    fn pass_on(&self, frame: Option<&Result<Frame<Bytes>, BoxError>>) -> Option<()> {
-        let copy = self.copy.as_ref()?;
-        if let Some(data) = frame.map(Result::as_ref).transpose().ok()?.and_then(Frame::data_ref) {
-            let room = UNSENT_BYTES
-                .try_acquire_many(data.len().max(PART_BYTES_MIN).try_into().ok()?)
-                .ok()?;
-            copy.try_send(Some((data.clone(), room))).ok()?;
-            if !self.body.is_end_stream() {
-                return Some(());
+    /// Returns whether the copy gets more.
+    fn pass_on(&self, frame: Option<&Frame<Bytes>>) -> bool {
+        let Some(copy) = &self.copy else { return false };
+        if let Some(data) = frame.and_then(Frame::data_ref) {
+            let bytes = u32::try_from(data.len().max(PART_BYTES_MIN)).unwrap_or(u32::MAX);
+            let Ok(room) = UNSENT_BYTES.try_acquire_many(bytes) else { return false };
+            let is_sent = copy.try_send(Some((data.clone(), room))).is_ok();
+            if !is_sent || !self.body.is_end_stream() {
+                return is_sent;
             }
         }
         drop(copy.try_send(None));
-        None
+        false
     }
 }
 
@@ -127,7 +129,7 @@ impl http_body::Body for Original {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        if self.pass_on(frame.as_ref()).is_none() {
+        if !frame.as_ref().map(Result::as_ref).transpose().is_ok_and(|frame| self.pass_on(frame)) {
             self.copy = None;
         }
         Poll::Ready(frame)

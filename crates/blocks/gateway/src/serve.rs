@@ -1,5 +1,7 @@
 //! The way of one request, from its head to the call that answers it.
 
+mod admission;
+
 use crate::{
     api::{RUNTIME_PREFIX, codes},
     backend::Forward,
@@ -13,26 +15,21 @@ use crate::{
     rule::{Backend, Rule},
     session::Visit,
     table::Site,
-    tls::{self, acme::CHALLENGE_PATH},
+    tls::acme::CHALLENGE_PATH,
     upload,
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, header, request::Parts, uri::Authority,
 };
 use outrigger_calls::{Body, CanonicalPath, body, marks, remove_headers, strip_hop_by_hop};
 use outrigger_resilience::sticky_key;
 use outrigger_server::{
-    Client, FoldedPath, Host, Upgrading, fresh_id,
+    Client, FoldedPath, Host, Upgrading,
     http::Reply,
     names,
     trace::{Sampling, Started, Trace},
 };
 use std::{borrow::Cow, net::SocketAddr, ops::ControlFlow, sync::Arc};
-
-const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("outrigger-client-certificate");
-/// The longest id of a request that is taken from a proxy.
-const REQUEST_ID_BYTES_MAX: usize = 200;
 
 /// One request.
 pub(crate) struct Exchange<'a> {
@@ -138,7 +135,7 @@ pub(crate) async fn answer(
         kind.strip_prefix(b"application/grpc").is_some_and(|rest| !rest.starts_with(b"-web"));
     let trace = Trace::from_headers(&*host.world, &head.headers, sampling);
     let sender = Sender { address: client.address, is_secure: false, is_proxied: false };
-    let visitor = Visitor { sender, identity: None, response_headers: Vec::new() };
+    let visitor = Visitor { sender, identity: None, cookies: Vec::new() };
     let mut x = Exchange {
         host,
         trace,
@@ -254,12 +251,19 @@ impl<'a> Exchange<'a> {
             backend.ok_or_else(|| Refusal::new(&codes::NO_BACKEND, "the route has no backend"))?;
         let variant = self.variant(backend, &head.headers);
         entry.rule.request.apply(&mut head.headers);
+        let mark = |headers: &mut HeaderMap| {
+            headers.insert(marks::GATEWAY, named.clone());
+            headers.extend(variant.map(|it| (marks::VARIANT, it.into())));
+        };
+        // A mirror does not get what is meant for one backend, such as its credentials.
+        let mirrored =
+            (!entry.rule.mirrors.is_empty() && upgrading.is_none()).then(|| Box::new(head.clone()));
         backend.request.apply(&mut head.headers);
-        head.headers.insert(marks::GATEWAY, named);
-        head.headers.extend(variant.map(|it| (marks::VARIANT, it.into())));
+        mark(&mut head.headers);
         let mut body = self.check(entry, (head, &path), body).await?;
-        if upgrading.is_none() {
-            mirror::start(self, &entry.rule, head, &path, &mut body);
+        if let Some(mut copy) = mirrored {
+            mark(&mut copy.headers);
+            mirror::start(self, &entry.rule, &copy, &path, &mut body);
         }
         let forward = Forward { x: self, rule: &entry.rule, backend: &backend.name, head, path };
         let mut reply =
@@ -269,61 +273,6 @@ impl<'a> Exchange<'a> {
         remove_headers(reply.headers_mut(), is_internal);
         backend.response.apply(reply.headers_mut());
         Ok(reply)
-    }
-
-    fn check_certificate(
-        &mut self,
-        gateway: &Gateway,
-        port: &SocketAddr,
-        client: &Client,
-        headers: &mut HeaderMap,
-    ) -> Result<(), Refusal> {
-        if !gateway.tls.admits(port, &client.certificates, &*self.host.world) {
-            let refusal = Refusal::new(
-                &codes::MISDIRECTED,
-                "the connection has no certificate that is accepted now",
-            );
-            return Err(refusal.header(header::CONNECTION, "close"));
-        }
-        if let Some(certificate) = client.certificates.first() {
-            self.visitor.identity = tls::holder(certificate).map(Arc::new);
-            headers.extend(
-                HeaderValue::try_from(STANDARD.encode(certificate))
-                    .map(|it| (CLIENT_CERTIFICATE, it)),
-            );
-        }
-        Ok(())
-    }
-
-    /// Passes the policies of `rule`, and tells the backend who the client is.
-    async fn admit(
-        &mut self,
-        rule: &Rule,
-        head: &mut Parts,
-    ) -> Result<ControlFlow<Reply>, Refusal> {
-        if let Some(name) = rule.policies.iter().find_map(|it| it.request_id.clone()) {
-            let is_usable = |id: &HeaderValue| {
-                self.visitor.sender.is_proxied && (1..=REQUEST_ID_BYTES_MAX).contains(&id.len())
-            };
-            let id = head
-                .headers
-                .remove(&name)
-                .filter(is_usable)
-                .or_else(|| fresh_id(&*self.host.world).try_into().ok());
-            self.request_id = id.map(|id| (name, id));
-            head.headers.extend(self.request_id.clone());
-        }
-        for policy in &rule.policies {
-            if let ControlFlow::Break(reply) =
-                policy.admit(self.host, head, &mut self.visitor).await?
-            {
-                return Ok(ControlFlow::Break(reply));
-            }
-            self.accepts_gzip |=
-                policy.options.compression.is_some() && compression::accepts_gzip(&head.headers);
-        }
-        self.visitor.identity.iter().for_each(|it| it.write_to(&mut head.headers));
-        Ok(ControlFlow::Continue(()))
     }
 
     /// What tells its response from others for the same URL: the rule's changes of headers, and the headers that chose the rule.
@@ -411,8 +360,10 @@ impl<'a> Exchange<'a> {
         if let Some((name, id)) = self.request_id.clone() {
             headers.insert(name, id);
         }
-        for (name, value) in self.visitor.response_headers.drain(..) {
-            headers.append(name, value);
+        for cookie in self.visitor.cookies.drain(..) {
+            headers.append(header::SET_COOKIE, cookie);
+            // The backend may have marked the response as public, not knowing of the login in it.
+            headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         }
         for name in self.varies.drain(..) {
             headers.append(header::VARY, name.into());

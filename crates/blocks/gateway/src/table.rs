@@ -42,11 +42,51 @@ pub(crate) fn refused(origin: &Origin, why: impl Into<String>) -> Failure {
     Failure::new("OUTR-0156", Exit::Usage, why).at(origin).shown(origin)
 }
 
-/// A listener with its `Gateway`, unless it is the default one.
-type Declared<'a> = (Option<&'a GatewayResource>, Listener, ListenerOptions);
+/// A listener as it is written.
+struct Declared<'a> {
+    /// `None` for the default listener.
+    gateway: Option<&'a GatewayResource>,
+    listener: Listener,
+    options: ListenerOptions,
+}
 
 /// A route with its entries.
 type Compiled<'a> = (&'a GatewayResource, &'a Route, Vec<Arc<Entry>>);
+
+fn is_secure(listener: &Listener, options: &ListenerOptions) -> bool {
+    !listener.certificates.is_empty() || options.acme.is_some()
+}
+
+/// A route that names no listener belongs to all. If only some of those ask for client certificates, the others are a way around that.
+fn refuse_ways_around_certificates(
+    listeners: &[Declared<'_>],
+    routes: &[Compiled<'_>],
+) -> Result<(), Failure> {
+    let with_backends =
+        routes.iter().filter(|(_, route, _)| route.rules.iter().any(|it| !it.backends.is_empty()));
+    for (resource, route, _) in with_backends {
+        let is_implied = |declared: &&Declared<'_>| {
+            let mut whole_gateways =
+                route.parents.iter().filter(|it| it.listener.is_none() && it.port.is_none());
+            route.parents.is_empty()
+                || whole_gateways
+                    .any(|parent| declared.gateway.is_some_and(|it| it.head.name == parent.gateway))
+        };
+        let (guarded, open): (Vec<_>, Vec<_>) =
+            listeners.iter().filter(is_implied).partition(|it| {
+                it.options.client_validation.as_ref().is_some_and(|it| !it.is_optional)
+            });
+        if let (Some(_), Some(open)) = (guarded.first(), open.first()) {
+            let what = format!(
+                "the listener {} would serve the route {} without client certificates",
+                open.listener.name, resource.head.name
+            );
+            return Err(refused(&resource.origin, what)
+                .help("name each listener of the route in parentRefs, with sectionName"));
+        }
+    }
+    Ok(())
+}
 
 impl Table {
     /// Compiles `resources`, which have no mistakes of their own. Without a `Gateway` among them, the listener is `fallback`. Policies
@@ -92,8 +132,9 @@ impl Table {
         let routes = routes
             .map(|(it, route)| Ok((it, route, table.entries(it, route)?)))
             .collect::<Result<Vec<_>, Failure>>()?;
+        refuse_ways_around_certificates(&listeners, &routes)?;
         let mut unused: BTreeSet<_> = routes.iter().map(|(it, ..)| &it.head.name).collect();
-        for (gateway, listener, options) in listeners {
+        for Declared { gateway, listener, options } in listeners {
             let site = Arc::new(Site::new(
                 gateway.map(|it| &*it.head.name),
                 listener,
@@ -126,11 +167,11 @@ impl Table {
             self.named.has_client_certificates |=
                 options.listeners.iter().any(|it| it.client_validation.is_some());
             options.listeners.resize_with(all.len(), ListenerOptions::default);
-            listeners.extend(
-                all.iter()
-                    .zip(options.listeners)
-                    .map(|(it, options)| (Some(resource), it.clone(), options)),
-            );
+            listeners.extend(all.iter().zip(options.listeners).map(|(it, options)| Declared {
+                gateway: Some(resource),
+                listener: it.clone(),
+                options,
+            }));
         }
         if listeners.is_empty() {
             let listener = Listener {
@@ -140,14 +181,15 @@ impl Table {
                 hostname: String::new(),
                 certificates: Vec::new(),
             };
-            listeners.push((None, listener, ListenerOptions::default()));
+            listeners.push(Declared {
+                gateway: None,
+                listener,
+                options: ListenerOptions::default(),
+            });
         }
-        let has_http = listeners
-            .iter()
-            .any(|(_, it, options)| it.certificates.is_empty() && options.acme.is_none());
-        if !has_http
-            && let Some((Some(gateway), ..)) = listeners.iter().find(|(.., it)| it.acme.is_some())
-        {
+        let has_http = listeners.iter().any(|it| !is_secure(&it.listener, &it.options));
+        let with_acme = listeners.iter().find(|it| it.options.acme.is_some());
+        if !has_http && let Some(gateway) = with_acme.and_then(|it| it.gateway) {
             return Err(refused(
                 &gateway.origin,
                 "ACME needs a listener for HTTP too, which the authority reaches at port 80",
@@ -198,7 +240,7 @@ impl Table {
             } else if let Some(other) = sites.insert(pattern(hostname).to_owned(), Arc::clone(site))
             {
                 return Err(format!(
-                    "the listeners {} and {name} have the same port and host name",
+                    "the listeners {} and {name} have the same port and host name; if they are of two Gateways, give each its own addresses or scopes",
                     other.listener.name
                 ));
             }
@@ -222,7 +264,7 @@ impl Table {
 
 impl Site {
     pub(crate) fn is_secure(&self) -> bool {
-        !self.listener.certificates.is_empty() || self.options.acme.is_some()
+        is_secure(&self.listener, &self.options)
     }
 
     fn new<'a>(

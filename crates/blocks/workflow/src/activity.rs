@@ -37,8 +37,10 @@ const INTERRUPTIONS_MAX: u32 = 10;
 /// beside the one that crashes do not share its fate each time.
 const STAGGERED_FROM: u32 = 3;
 const STAGGER_MAX: Duration = Duration::from_secs(2);
-/// From this many on, such activities run one at a time. A delay does not separate a long one from the one that crashes.
-const ISOLATED_FROM: u32 = 7;
+/// From this many on, such activities also wait for one another, up to this long. A long one then sits out a crash of the culprit,
+/// which so reaches the limit first.
+const ISOLATED_FROM: u32 = 5;
+const ISOLATION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The maximum number of oversized activities whose refusals are counted.
 const OVERSIZED_MAX: usize = 1_024;
 
@@ -170,7 +172,13 @@ impl Attempt {
         let world = hub.world();
         world.sleep(Duration::from_millis(world.random() % STAGGER_MAX.as_millis() as u64)).await;
         let isolation = if interruptions >= ISOLATED_FROM {
-            Some(hub.activities.isolation.lock().await)
+            within(
+                &**world,
+                Deadline::after(&**world, ISOLATION_WAIT_MAX),
+                hub.activities.isolation.lock(),
+            )
+            .await
+            .ok()
         } else {
             None
         };

@@ -35,7 +35,7 @@ const FRAME_BYTES_MAX: u32 = 64 * 1024;
 const HEAD_BYTES_MAX: u32 = 64 * 1024;
 
 /// The flow control of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Windows {
     /// The receive window of a stream, which is the memory that a stalled one takes.
     stream_bytes: u32,
@@ -44,10 +44,13 @@ pub(super) struct Windows {
 }
 
 impl Windows {
-    /// For one connection of a pool, which is fast over long distances too.
-    pub(super) const WIDE: Self = Self { stream_bytes: 1 << 20, streams: 100 };
+    /// For the first two connections of a pool, which are fast over long distances too.
+    pub(super) const WIDE: [Self; 2] = [
+        Self { stream_bytes: 1 << 20, streams: 32 },
+        Self { stream_bytes: 256 << 10, streams: 128 },
+    ];
     /// For the others, which only many calls at once need.
-    pub(super) const NARROW: Self = Self { stream_bytes: 64 << 10, streams: 1_024 };
+    pub(super) const NARROW: Self = Self { stream_bytes: 32 << 10, streams: 1_024 };
 }
 
 /// An HTTP/2 connection.

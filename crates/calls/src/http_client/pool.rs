@@ -372,16 +372,17 @@ impl Pool {
         if connected.http2 {
             let (lifetime, keep_alive) =
                 (self.lifetime(connected.is_other_address), self.settings.keep_alive);
-            let has_wide =
-                lock(&self.http2).iter().any(|it| it.windows() == Windows::WIDE && !it.is_gone());
-            let windows = if has_wide { Windows::NARROW } else { Windows::WIDE };
+            let is_free = |windows: &Windows| {
+                lock(&self.http2).iter().all(|it| it.windows() != *windows || it.is_gone())
+            };
+            let windows = Windows::WIDE.into_iter().find(is_free).unwrap_or(Windows::NARROW);
             let connection =
                 Http2Connection::open(connected.io, lifetime, windows, keep_alive, &self.world)
                     .await;
             let connection = connection.map_err(|error| broken(error.into()))?;
             let mut connections = lock(&self.http2);
-            // The wide one is tried first.
-            let place = if has_wide { connections.len() } else { 0 };
+            // The widest is tried first.
+            let place = connections.partition_point(|it| it.windows() >= windows);
             connections.insert(place, connection.clone());
             drop(connections);
             self.sweep_later();

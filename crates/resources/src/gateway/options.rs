@@ -84,6 +84,8 @@ pub struct PolicyOptions {
     pub more_audiences: Vec<String>,
     /// The cookie in which a token is accepted.
     pub token_cookie: Option<String>,
+    /// Whether large claims are left out of large requests without a backend having refused one.
+    pub omits_large_claims: bool,
     /// The address ranges that alone are let in, if there are any.
     pub allowed_addresses: Vec<String>,
     /// The address ranges that are kept out.
@@ -164,7 +166,7 @@ impl GatewayResource {
     #[must_use]
     pub fn rule_options(&self, rule: &Rule) -> RuleOptions {
         let rules = if let Ok(Spec::Route(route)) = &self.spec { &route.rules[..] } else { &[] };
-        let index = rules.iter().position(|it| std::ptr::eq(it, rule));
+        let index = rules.iter().position(|it| it.origin == rule.origin);
         let mut options: RuleOptions = index.and_then(|it| self.note(it)).unwrap_or_default();
         options.policies.splice(..0, rule.filters.policy.clone());
         options

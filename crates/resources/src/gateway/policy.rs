@@ -69,7 +69,7 @@ impl File {
 }
 
 impl RoutePolicy {
-    /// Whether it keeps anybody out.
+    /// Whether these fields keep anybody out. [`super::GatewayResource::restricts`] also knows of its options.
     #[must_use]
     pub fn restricts(&self) -> bool {
         self.jwt.is_some() || self.api_key.is_some() || self.allow.is_some()
@@ -85,6 +85,7 @@ impl RoutePolicy {
             let mut audiences = audiences.into_iter();
             let audience = audiences.next().unwrap_or_default();
             options.more_audiences = audiences.collect();
+            options.omits_large_claims = it.switch(report, "omitLargeClaims").unwrap_or(false);
             options.token_cookie = it.string(report, "cookie");
             Jwt {
                 issuer: it.required(report, "issuer"),
@@ -152,7 +153,10 @@ impl PolicyOptions {
             types: it.texts(report, "types").unwrap_or_default(),
         });
         options.request_id = section(report, spec, "requestId", |report, it| {
-            it.text(report, "header").unwrap_or("x-request-id").to_owned()
+            // Caches and fallbacks know that these two differ between equal requests.
+            one_of(report, it, "header", &["x-request-id", "x-correlation-id"])
+                .unwrap_or("x-request-id")
+                .to_owned()
         });
         for name in ["compression", "requestId"] {
             if spec.has(name) && spec.get(name).is_none() {

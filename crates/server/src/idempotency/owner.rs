@@ -69,7 +69,13 @@ fn hash_of_credentials(head: &Parts) -> Bytes {
         }
         let values = match &login {
             Some(login) if name == header::AUTHORIZATION => vec![login.as_bytes()],
-            Some(_) if name == header::COOKIE => Vec::new(),
+            Some(_)
+                if name == header::COOKIE && head.headers.contains_key(header::AUTHORIZATION) =>
+            {
+                Vec::new()
+            }
+            // The token has come in a cookie.
+            Some(login) if name == header::COOKIE => vec![login.as_bytes()],
             _ if name == header::COOKIE => lasting_cookies(&head.headers),
             _ => head.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect(),
         };
@@ -131,6 +137,13 @@ mod tests {
             assert!(!is_replayed(&[(name, "a")], &[(name, "b")]), "{name}");
             assert!(!is_replayed(&[(name, "a")], &[]), "{name}");
         }
+        let [one, other] = [1, 2].map(|tenant| {
+            URL_SAFE_NO_PAD.encode(format!(r#"{{"iss": "i", "sub": "ann", "tid": {tenant}}}"#))
+        });
+        assert!(!is_replayed(
+            &[("cookie", "t=a"), ("outrigger-claims", &one)],
+            &[("cookie", "t=b"), ("outrigger-claims", &other)]
+        ));
         let named = ("x-customer", "7");
         assert!(!is_replayed(&[CLIENT, named, ("cookie", "sid=a")], &[CLIENT, named]));
     }

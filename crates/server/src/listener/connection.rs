@@ -199,6 +199,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let this = self.get_mut();
         if this.in_flight.is_congested() {
+            // hyper flushes the socket next, and `TimeoutStream::poll_flush` wakes this task when that is done.
             return Poll::Pending;
         }
         let polled = Pin::new(&mut this.body).poll_frame(cx);

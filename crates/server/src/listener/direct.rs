@@ -21,6 +21,9 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+/// What a request body holds while its app does not read it. Hosts that share a store are close, so this does not slow them down.
+const STREAM_WINDOW: u32 = 256 << 10;
+
 /// How long connections may take to close. The calls of a runtime that stops have ended before.
 const DRAIN: Duration = Duration::from_secs(1);
 
@@ -62,8 +65,9 @@ pub fn serve_direct(
                     stream.get_ref().1.peer_certificates().filter(|chain| admits(chain))
                 {
                     let refused = revocations.refused(chain, workload.as_ref());
-                    let builder =
+                    let mut builder =
                         builder(&world, Limits { ping: HOST_PING, ..LIMITS }).http2_only();
+                    builder.http2().initial_stream_window_size(STREAM_WINDOW);
                     let made = connection(&builder, &world, stream, answer);
                     tokio::select! {
                         biased;

@@ -72,10 +72,17 @@ impl Bearer {
         context: &MiddlewareContext,
         head: &mut Parts,
     ) -> Result<(), Fault> {
-        let token = head.headers.get(header::AUTHORIZATION).and_then(token);
-        let token = token.or_else(|| self.token_in_cookie(&head.headers));
-        let token = token.ok_or_else(|| refused("the request carries no bearer token"))?;
-        let token = Token::parse(token).ok_or_else(|| refused("the bearer token is not a JWT"))?;
+        let text = match (head.headers.get(header::AUTHORIZATION), &self.cookie) {
+            (None, Some(name)) => {
+                cookie_values(&head.headers, name).next().map(|it| it.trim_matches('"'))
+            }
+            (header, _) => header.and_then(token),
+        };
+        let text = text.ok_or_else(|| refused("the request carries no bearer token"))?.to_owned();
+        if let Some(name) = &self.cookie {
+            remove_other_tokens(&mut head.headers, name, &text);
+        }
+        let token = Token::parse(&text).ok_or_else(|| refused("the bearer token is not a JWT"))?;
         let keys = self.keys.keys_for(context, &token.header).await?;
         keys.check(&token, &self.audiences, context.world.host_wall())
             .map_err(|reason| refused(&format!("the bearer token is not valid: {reason}")))?;
@@ -88,23 +95,36 @@ impl Bearer {
         head.extensions.insert(Claims(token.claims));
         Ok(())
     }
+}
 
-    /// `None` if two cookies of that name differ: the app might read the one that was not checked.
-    fn token_in_cookie<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
-        let mut values = cookie_values(headers, self.cookie.as_ref()?);
-        let first = values.next()?;
-        values.all(|it| it == first).then(|| first.trim_matches('"'))
-    }
+fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    headers
+        .get_all(header::COOKIE)
+        .iter()
+        .flat_map(|it| it.as_bytes().split(|byte| *byte == b';'))
+        .map(<[u8]>::trim_ascii)
+}
+
+fn value_of<'a>(cookie: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    cookie.strip_prefix(name.as_bytes())?.trim_ascii_start().strip_prefix(b"=")
 }
 
 /// The values of the request's cookies with this name.
 pub fn cookie_values<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
-    let cookies = headers
-        .get_all(header::COOKIE)
-        .iter()
-        .flat_map(|it| it.as_bytes().split(|byte| *byte == b';'));
-    cookies
-        .filter_map(move |it| str::from_utf8(it).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
+    cookies(headers).filter_map(move |it| str::from_utf8(value_of(it, name)?).ok())
+}
+
+/// Removes the cookies called `name` that do not hold the token that is `checked`, since the app might believe those.
+fn remove_other_tokens(headers: &mut HeaderMap, name: &str, checked: &str) {
+    let is_other = |cookie: &&[u8]| {
+        value_of(cookie, name)
+            .is_some_and(|it| String::from_utf8_lossy(it).trim_matches('"') != checked)
+    };
+    let (others, kept): (Vec<_>, Vec<_>) = cookies(headers).partition(is_other);
+    if !others.is_empty() {
+        let kept = HeaderValue::from_bytes(&kept.join(&b"; "[..]));
+        headers.insert(header::COOKIE, kept.unwrap_or(HeaderValue::from_static("")));
+    }
 }
 
 fn token(value: &HeaderValue) -> Option<&str> {

@@ -60,6 +60,11 @@ struct JwkSetBody {
     keys: Vec<Value>,
 }
 
+/// Whether it is one of Entra ID's addresses for several tenants.
+fn has_tenants(issuer: &str) -> bool {
+    issuer.split('/').any(|it| ["common", "organizations"].contains(&it))
+}
+
 impl Keys {
     pub(super) fn new(issuer: &str, settings: HandlerSettings<'_>) -> Result<Self, String> {
         let issuer = if issuer == GOOGLE_WITHOUT_SCHEME { GOOGLE } else { issuer };
@@ -73,6 +78,14 @@ impl Keys {
             Some(named) => named.clone(),
             None => url(&discovery)?,
         };
+        if named.is_some()
+            && issuer.starts_with("https://login.microsoftonline.")
+            && has_tenants(issuer)
+        {
+            return Err(format!(
+                "no token has this issuer: remove jwksURL, or write {TENANT} in place of the tenant"
+            ));
+        }
         Ok(Self {
             issuer: issuer.to_owned(),
             url: named,
@@ -139,6 +152,7 @@ impl Keys {
 
     async fn fetched(&self, context: &MiddlewareContext) -> Result<CachedKeys, String> {
         let mut issuer = self.issuer.clone();
+
         let keys = match &self.url {
             Some(named) => named.clone(),
             None => {
@@ -160,10 +174,8 @@ impl Keys {
 
     /// Whether the issuer's own document may give it this name. That of Auth0 ends in a slash, and Entra ID's for several tenants is a template.
     fn may_be_called(&self, name: &str) -> bool {
-        let has_tenants =
-            self.issuer.split('/').any(|it| ["common", "organizations"].contains(&it));
         name.trim_end_matches('/') == self.issuer.trim_end_matches('/')
-            || has_tenants && name.contains(TENANT)
+            || has_tenants(&self.issuer) && name.contains(TENANT)
     }
 }
 

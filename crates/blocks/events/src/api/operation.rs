@@ -533,6 +533,8 @@ impl<'a> Topic<'a> {
             self.delivery_options(&metadata, event.as_ref(), now).map_err(invalid_metadata)?;
         delivery_options.removes =
             !delivery_options.key.is_empty() && is_empty(&data, event.as_ref());
+        // An event that is published again may still have the mark.
+        metadata.remove(WAS_DATED);
         if self.component.broker.is_external() {
             if has_date(&metadata) {
                 metadata.insert(WAS_DATED.to_owned(), true.to_string());

@@ -87,12 +87,10 @@ impl ExternalAuth {
             }
         }
         // It may have renewed the session.
-        visitor.response_headers.extend(
-            answer.get_all(header::SET_COOKIE).iter().map(|it| (header::SET_COOKIE, it.clone())),
-        );
+        visitor.cookies.extend(answer.get_all(header::SET_COOKIE).iter().cloned());
         let claims = match answer.get(&self.subject) {
             Some(subject) => {
-                json!({"sub": String::from_utf8_lossy(subject.as_bytes()), "iss": policy})
+                json!({"sub": String::from_utf8_lossy(subject.as_bytes())})
             }
             None if visitor.identity.is_some() => return Ok(ControlFlow::Continue(())),
             // Even a nameless identity keeps the response out of shared caches.
@@ -119,7 +117,9 @@ impl ExternalAuth {
                 HeaderValue::from_bytes(text.as_bytes()).unwrap_or(HeaderValue::from_static("")),
             );
         }
-        visitor.identity.iter().for_each(|it| it.write_to(&mut headers));
+        if let Some(identity) = &visitor.identity {
+            identity.write_to(&mut headers);
+        }
         headers
     }
 

@@ -47,8 +47,8 @@ pub(crate) struct Visitor {
     pub(crate) sender: Sender,
     /// By its latest login.
     pub(crate) identity: Option<Arc<Identity>>,
-    /// What is added to its response.
-    pub(crate) response_headers: Vec<(HeaderName, HeaderValue)>,
+    /// The cookies that its response sets.
+    pub(crate) cookies: Vec<HeaderValue>,
 }
 
 /// Why a service that a policy asks has failed the last time, if it has.

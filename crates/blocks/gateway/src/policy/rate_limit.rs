@@ -51,7 +51,7 @@ pub(super) struct Limiter {
 #[derive(Debug)]
 struct Waiting {
     client: String,
-    /// Gets the time until a retry if the request is refused, and is dropped otherwise.
+    /// Gets the time until a retry if the request is refused, and is dropped otherwise, also if the store fails.
     refusal: oneshot::Sender<Duration>,
 }
 

@@ -33,8 +33,8 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 /// How long an order may take, and how long other processes leave it alone.
-const ORDER_WITHIN: Duration = Duration::from_secs(90);
-const LEASE: Duration = Duration::from_secs(120);
+const ORDER_WITHIN: Duration = Duration::from_secs(50);
+const LEASE: Duration = Duration::from_secs(60);
 /// Let's Encrypt allows five failed challenges an hour for one name.
 const RETRY_FIRST: Duration = Duration::from_secs(30);
 const RETRY_MAX: Duration = Duration::from_secs(15 * 60);
@@ -158,11 +158,14 @@ impl<'a> Renewal<'a> {
     async fn look(&self, certificate: &Certificate) -> Result<Duration, OrderError> {
         let hostname = &self.issuer.hostname;
         let seen = self.read(&ISSUANCES, hostname).await?;
-        certificate.failure.store(seen.last_failure.clone().map(Arc::new));
+        let pending = seen.pem.is_empty().then(|| "the first order has not ended yet".to_owned());
+        certificate.failure.store(seen.last_failure.clone().or(pending).map(Arc::new));
         let now = self.space.now();
         let stored = Issued::from_pem(seen.pem.as_bytes(), seen.pem.as_bytes()).ok();
         let due_in = stored.as_ref().map_or(Duration::ZERO, |it| it.until_renewal(now));
-        stored.into_iter().for_each(|it| certificate.present(it));
+        if let Some(stored) = stored {
+            certificate.present(stored);
+        }
         // A longer wait was set before the store's clock was repaired.
         let must_wait =
             seen.next_order_ms > now.0 && Wall(seen.next_order_ms).since(now) <= RETRY_MAX + LEASE;
@@ -304,9 +307,10 @@ impl<'a> Renewal<'a> {
         let change = &change;
         let body = |tx: Tx| async move {
             let new = change(tx.get(table, key).await?.map(|(row, _)| row).unwrap_or_default());
-            Ok::<_, TransactError<StoreFault>>(
-                new.inspect(|new| tx.put(table, key, new, None)).is_some(),
-            )
+            if let Some(new) = &new {
+                tx.put(table, key, new, None);
+            }
+            Ok::<_, TransactError<StoreFault>>(new.is_some())
         };
         let deadline = Deadline::after(&*self.host.world, STORE_TIMEOUT);
         Ok(self.space.transact(deadline, body).await.map_err(TransactError::into_error)?.0)

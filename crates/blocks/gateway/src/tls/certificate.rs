@@ -154,7 +154,7 @@ impl Certificate {
                 )
                 .cause(cause.to_string())
                 .next(format!(
-                    "check that http://{name}/ reaches this gateway; the order is retried"
+                    "the order is retried; it needs the store, the authority, and that http://{name}/ reaches this gateway"
                 )),
             });
         }

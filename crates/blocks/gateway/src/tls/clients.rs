@@ -42,7 +42,29 @@ impl Authorities {
                 all.revocations.extend(items(read_file(revocations)?)?);
             }
         }
+        // Only the first list of an issuer counts, so that has to be its newest.
+        all.revocations.sort_by_cached_key(|list| {
+            let parsed = x509_parser::parse_x509_crl(list).ok();
+            std::cmp::Reverse(
+                parsed.map(|(_, it)| (it.last_update().timestamp(), it.crl_number().cloned())),
+            )
+        });
+        all.check_revocations()?;
         Ok(all)
+    }
+
+    /// The list of another authority would revoke nothing, and silently replace the right one.
+    fn check_revocations(&self) -> Result<(), TlsError> {
+        for list in &self.revocations {
+            let (_, list) =
+                x509_parser::parse_x509_crl(list).map_err(|_| TlsError::NoRevocationList)?;
+            let mut roots =
+                self.roots.iter().filter_map(|it| x509_parser::parse_x509_certificate(it).ok());
+            if !roots.any(|(_, root)| root.subject().as_raw() == list.issuer().as_raw()) {
+                return Err(TlsError::ForeignRevocationList(list.issuer().to_string()));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
@@ -85,7 +107,8 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Option<Identity> {
     };
     let fingerprint: String =
         digest(&SHA256, certificate).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    // The claim `iss` would tell idempotency keys that the request's bearer token has been verified.
     Some(Identity::of(
-        json!({"sub": subject, "iss": parsed.issuer().to_string(), "names": names, "sha256": fingerprint}),
+        json!({"sub": subject, "issuer": parsed.issuer().to_string(), "names": names, "sha256": fingerprint}),
     ))
 }

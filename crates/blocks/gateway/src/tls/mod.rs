@@ -39,6 +39,10 @@ enum TlsError {
     Pem(#[from] pem::Error),
     #[error("a file has no valid X.509 certificate")]
     NoCertificate,
+    #[error("ca.crl is no revocation list")]
+    NoRevocationList,
+    #[error("ca.crl has a list of {0}, whose certificate is not in ca.crt")]
+    ForeignRevocationList(String),
     #[error(transparent)]
     Key(#[from] rustls::Error),
     #[error(transparent)]
@@ -49,7 +53,7 @@ impl TlsError {
     fn of(self, what: &str) -> Failure {
         Failure::new("OUTR-0156", Exit::Usage, format!("{what} cannot be used"))
             .why(self)
-            .help("name the folder that has it with --tls-dir")
+            .help("correct its files, or name the folder that has them with --tls-dir")
     }
 }
 
@@ -180,6 +184,11 @@ impl Tls {
                     }
                     Ok(())
                 });
+            if let Err(error) = &reloaded
+                && port.failure.load().is_none()
+            {
+                tracing::warn!(%error, "the new files of an authority for clients cannot be used");
+            }
             port.failure.store(reloaded.err().map(|it| Arc::new(it.to_string())));
             port.current.load().verified().clear();
         }
@@ -232,7 +241,9 @@ impl Configured {
         }
         let now = UnixTime::since_unix_epoch(now.since(Wall(0)));
         let is_valid = self.verifier.verify_client_cert(own, intermediates, now).is_ok();
-        self.verified().extend(is_valid.then(|| own.to_vec()));
+        if is_valid {
+            self.verified().insert(own.to_vec());
+        }
         is_valid
     }
 }

@@ -116,6 +116,7 @@ impl Runner {
         match &message.claim {
             None => false,
             Some(claim) if Some(&claim.session) == self.hub.session().as_ref() => {
+                // An inherited one is in flight for the runner of its instance, which tells this runner of its loss.
                 is_running || message.is_claim_inherited && self.losses.is_empty()
             }
             Some(claim) => !self.is_lost(claim),

@@ -106,8 +106,7 @@ impl Runner {
     pub(super) async fn pass_on_reports(&mut self) -> Result<(), StoreFault> {
         let is_over = |run: &str| self.record().is_none_or(|it| it.has_ended() || it.run != run);
         let results = self.inbox.events.iter().chain(&self.results);
-        let results =
-            results.filter_map(|it| Some((&it.run, activity_of(&it.event)?, Some(&it.event))));
+        let results = results.filter_map(|it| Some((&it.run, activity_of(&it.event)?, Some(it))));
         let losses = self.losses.iter().map(|(run, number)| (run, *number, None));
         let reports: Vec<Report> = results
             .chain(losses)
@@ -115,9 +114,9 @@ impl Runner {
             .map(|(run, number, result)| Report {
                 run: run.clone(),
                 number,
-                result: result.cloned(),
+                result: result.map(|it| it.event.clone()),
                 is_late: true,
-                is_unknown: false,
+                is_unknown: result.is_some_and(|it| it.is_unknown),
             })
             .collect();
         if reports.is_empty() {
