@@ -117,9 +117,6 @@ struct Entry {
     /// Only in the record of a step: the entries that its attempts have claimed.
     #[prost(bytes = "bytes", repeated, tag = "8")]
     entries: Vec<Bytes>,
-    /// Only in the record of a step: whether other steps had undone all its entries before it.
-    #[prost(bool, tag = "9")]
-    is_undone_by_another: bool,
 }
 
 impl Entry {
@@ -292,11 +289,6 @@ impl Keys {
         let known = own.map(|entry| self.known_from(&entry, request));
         match known.or(may_have_expired.then_some(Known::Interrupted)) {
             Some(Known::Interrupted) if request.repeats_interrupted => {}
-            // The step shares this effect from now on, which its compensation has to know.
-            Some(answered @ Known::Answered(_)) => {
-                let is_open = self.join_step(&tx, request).await?;
-                return Ok(Some(if is_open { answered } else { Known::Undone }));
-            }
             Some(known) => return Ok(Some(known)),
             None => {}
         }

@@ -84,6 +84,17 @@ impl Reader<'_> {
             );
             self.report.error(codes::BAD_SAGA, fields.position_of("pivot"), message);
         }
+        if let (Some(StepKind::Act(action)), Some(undo)) = (&kind, &compensation)
+            && has_own_key(&action.target)
+            && !has_own_key(&undo.target)
+        {
+            let message = format!(
+                "instances with the same Idempotency-Key share the step {name}, but each would compensate it"
+            );
+            let origin = self.report.origin(fields.position_of("compensate"));
+            let issue = Issue::new(crate::Severity::Warning, codes::BAD_SAGA, origin, message);
+            self.report.push(issue.remedy("Give the compensation an Idempotency-Key too, such as that of the step with -undo."));
+        }
         fields.finish(self.report);
         if let Some(StepKind::Act(action)) = &kind {
             if let Some(undo) = compensation.as_mut().filter(|undo| undo.input.is_none()) {
@@ -263,4 +274,8 @@ impl Reader<'_> {
         fields.finish(self.report);
         Locks { store, app, keys, wait }
     }
+}
+
+fn has_own_key(target: &Target) -> bool {
+    matches!(target, Target::Call { headers, .. } if headers.keys().any(|it| it.eq_ignore_ascii_case("idempotency-key")))
 }

@@ -189,3 +189,16 @@ fn money_and_dates_are_calculated_in_a_text() {
         assert_eq!(template.text(&scope).unwrap(), "24.5 by 2027-02-28T09:30:00Z");
     }
 }
+
+#[test]
+fn a_shared_step_needs_a_shared_compensation() {
+    for (headers, warnings) in [("{}", 1), ("{idempotency-key: b}", 0)] {
+        let step = format!(
+            "{{name: a, call: {{app: b, path: /c, headers: {{Idempotency-Key: a}}}}, compensate: {{call: {{app: b, path: /d, headers: {headers}}}}}}}"
+        );
+        let text = format!(
+            "{{apiVersion: outrigger.dev/v1, kind: Saga, metadata: {{name: s}}, spec: {{steps: [{step}]}}}}"
+        );
+        assert_eq!(crate::parse("a.yaml".as_ref(), text.as_bytes()).1.len(), warnings);
+    }
+}

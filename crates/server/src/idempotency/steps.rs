@@ -42,12 +42,4 @@ impl SagaStep {
             .map_err(|fault| store_fault(host, &fault))?;
         Ok(entries.iter().any(|entry| entry.starts_with(&entry_key(app, &[]))))
     }
-
-    /// Whether the step, once closed, shares all its effects with a saga that has begun to compensate them.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn is_undone_by_another(&self, host: &Host) -> Result<bool, Fault> {
-        keys(host)?.is_undone_by_another(&self.0).await.map_err(|fault| store_fault(host, &fault))
-    }
 }

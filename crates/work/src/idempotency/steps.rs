@@ -37,14 +37,6 @@ impl Keys {
         Ok(self.stored(step).await?.unwrap_or_default().entries)
     }
 
-    /// Whether the closed step with this record shares all its effects with steps that were closed before it.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn is_undone_by_another(&self, step: &Bytes) -> Result<bool, StoreFault> {
-        Ok(self.stored(step).await?.is_some_and(|it| it.is_undone_by_another))
-    }
-
     /// Lists `request` in the record of its step, if it has one. Returns `false` if the step is undone.
     pub(super) async fn join_step(&self, tx: &Tx, request: &Request) -> Decided<bool> {
         let Some(step) = &self.details.step else { return Ok(true) };
@@ -68,32 +60,19 @@ impl Keys {
         step: Option<&Bytes>,
         entry: Option<&Bytes>,
     ) -> Decided<bool> {
-        let record = match step {
-            Some(step) => self.read(tx, step).await?.unwrap_or_default(),
-            None => Entry::default(),
+        let mut entries = match step {
+            Some(step) => self.read(tx, step).await?.unwrap_or_default().entries,
+            None => Vec::new(),
         };
-        let mut entries = record.entries;
-        let mut were_all_undone = !entries.is_empty();
         entries.extend(entry.filter(|it| !entries.contains(it)).cloned());
-        let mut undone = Vec::new();
+        let mut undone = Vec::from_iter(step);
         let mut answered = Vec::new();
         for key in &entries {
-            let entry = self.inspect(tx, lifetime, key).await?;
-            were_all_undone &=
-                entry.as_ref().is_some_and(|it| it.is_undone && it.response.is_some());
-            match entry.map(|it| it.state(self.space.now())) {
+            match self.inspect(tx, lifetime, key).await?.map(|it| it.state(self.space.now())) {
                 Some(Known::UnderWay) => return Ok(false),
                 Some(Known::Answered(_)) => answered.push(key),
                 _ => undone.push(key),
             }
-        }
-        if let Some(step) = step {
-            let is_undone_by_another = record.is_undone_by_another || were_all_undone;
-            tx.write(self.put(
-                lifetime,
-                step,
-                &Entry { is_undone: true, is_undone_by_another, ..Entry::default() },
-            ));
         }
         for key in answered {
             // It keeps its response for clients, and its expiry.

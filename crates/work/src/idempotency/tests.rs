@@ -152,16 +152,3 @@ async fn a_repeat_that_does_nothing_keeps_the_key_taken() {
         Err(Known::Different)
     );
 }
-
-#[tokio::test(start_paused = true)]
-async fn only_the_first_saga_compensates_a_shared_effect() {
-    let (keys, _) = keys();
-    for step in ["first", "second"] {
-        let keys = keys.with_details(Details { step: Some(step.into()), ..Details::default() });
-        assert_eq!(run(&keys, &request("a"), 0, answered()).await.is_ok(), step == "first");
-    }
-    for step in ["second", "first", "second", "first"] {
-        assert!(keys.close_step(&step.into(), SECOND).await.unwrap());
-        assert_eq!(keys.is_undone_by_another(&step.into()).await.unwrap(), step == "first");
-    }
-}

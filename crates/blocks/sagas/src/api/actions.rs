@@ -69,9 +69,7 @@ impl Actions for HostActions {
                 .0
                 .upgrade()
                 .ok_or_else(|| Failure(Kind::Unavailable, "the runtime is stopping".into()))?;
-            if !close_undone_step(host, &attempt).await? {
-                return Ok(Json::NULL);
-            }
+            close_undone_step(host, &attempt).await?;
             match &attempt.task.work {
                 Work::Call { app, method, path, headers, body } => {
                     let method = method.parse().unwrap_or(Method::POST);

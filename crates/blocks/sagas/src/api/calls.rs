@@ -1,7 +1,7 @@
 //! The calls of sagas, and what their responses mean.
 
 use super::{actions::trace_below, renames};
-use crate::task::{Attempt, Failure, FailureKind as Kind, PAYLOAD_BYTES_MAX, Work};
+use crate::task::{Attempt, Failure, FailureKind as Kind, PAYLOAD_BYTES_MAX};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use outrigger_calls::{
     body::{self, CollectError},
@@ -126,18 +126,14 @@ impl Call<'_> {
 }
 
 /// If `attempt` is a compensation, fails while its step is being handled, and else keeps the step from being handled later.
-/// Returns whether the attempt is to be made: an effect that several sagas share is compensated by the first alone.
-pub(super) async fn close_undone_step(host: &Host, attempt: &Attempt<'_>) -> Result<bool, Failure> {
+pub(super) async fn close_undone_step(host: &Host, attempt: &Attempt<'_>) -> Result<(), Failure> {
     let Some(key) = attempt.task.compensates.as_deref().filter(|key| !key.is_empty()) else {
-        return Ok(true);
+        return Ok(());
     };
     // The document may have given the key its quotes.
     let key = key.trim().trim_matches('"').as_bytes();
-    let step = step(host, attempt, key);
-    if step.close(host).await.map_err(unavailable)? {
-        // A compensation with a key of its own is made once by that key, whichever saga gets it through.
-        let has_own_key = matches!(&attempt.task.work, Work::Call { headers, .. } if headers.keys().any(|it| it.eq_ignore_ascii_case(names::IDEMPOTENCY_KEY)));
-        return Ok(has_own_key || !step.is_undone_by_another(host).await.map_err(unavailable)?);
+    if step(host, attempt, key).close(host).await.map_err(unavailable)? {
+        return Ok(());
     }
     Err(Failure(Kind::Unavailable, "the step that it undoes is still in progress".to_owned()))
 }
