@@ -81,6 +81,8 @@ fn a_client_needs_a_certificate_that_is_not_revoked_and_an_expiry_is_reported() 
     for (file, name, more) in [
         ("own/ca", "ca", ""),
         ("own/tls", "localhost", signed),
+        ("branch", "branch", " -CA own/ca.crt -CAkey own/ca.key"),
+        ("cy", "cy", &signed.replace("own/ca", "branch")),
         ("ada", "ada", signed),
         ("bob", "bob", signed),
         ("eve", "ada", ""),
@@ -92,6 +94,9 @@ fn a_client_needs_a_certificate_that_is_not_revoked_and_an_expiry_is_reported() 
             ),
         )?;
     }
+    let joined =
+        |files: [&str; 2]| files.map(|it| fs::read_to_string(folder.join(it)).unwrap()).concat();
+    folder.write("own/ca.crt", &joined(["own/ca.crt", "branch.crt"]))?;
     let port = ports::free();
     let spec = json!({
         "tls": {"frontend": {"default": {"validation": {"caCertificateRefs": [{"name": "own"}]}}}},
@@ -112,12 +117,12 @@ fn a_client_needs_a_certificate_that_is_not_revoked_and_an_expiry_is_reported() 
     assert_eq!([with("eve"), curl(&folder, &request)], [None, None]);
     openssl(&folder, "ca -config ca.cnf -gencrl -crldays 1 -out old.crl")?;
     openssl(&folder, "ca -config ca.cnf -revoke ada.crt")?;
+    openssl(&folder, "ca -config ca.cnf -revoke branch.crt")?;
+    assert!(with("cy").is_some());
     openssl(&folder, "ca -config ca.cnf -gencrl -crldays 1 -out new.crl")?;
-    folder.write(
-        "own/ca.crl",
-        &["old.crl", "new.crl"].map(|it| fs::read_to_string(folder.join(it)).unwrap()).concat(),
-    )?;
+    folder.write("own/ca.crl", &joined(["old.crl", "new.crl"]))?;
     eventually("the revocation", || with("ada").is_none().then_some(()));
+    assert_eq!(with("cy"), None);
     assert!(with("bob").unwrap().contains("ERR_GATEWAY_FORBIDDEN"));
     openssl(&folder, "x509 -in own/tls.crt -signkey own/tls.key -days 0 -out old.crt")?;
     fs::rename(folder.join("old.crt"), folder.join("own/tls.crt"))?;

@@ -95,7 +95,7 @@ fn tokens_of_tenants_in_cookies_and_with_many_groups_pass() -> Result<()> {
     let omitted = ["/narrow", "/narrow", "/wide"]
         .map(|it| get(it, &large).json()["headers"]["outrigger-claims-omitted"].take());
     assert_eq!(omitted, [json!("groups"), json!("groups"), Value::Null]);
-    assert_eq!(shop.app.bodies("/narrow").len(), 3);
+    assert_eq!(shop.app.bodies("/narrow").len(), 4);
     Ok(())
 }
 

@@ -96,7 +96,8 @@ impl Forward<'_> {
         timeouts: Timeouts,
         refused: Reply,
     ) -> Result<Reply, Refusal> {
-        let is_certain = refused.status() != StatusCode::BAD_REQUEST;
+        // Only gRPC names the size as the cause. A client could provoke a 431 in other ways, and so cost others their claims.
+        let is_certain = self.x.is_grpc && refused.status().is_success();
         let reply = match whole {
             Some(whole) => {
                 // It may hold the app's only place for a call.
@@ -107,7 +108,13 @@ impl Forward<'_> {
                 })
                 .await?
             }
-            None => refused,
+            None => {
+                tracing::warn!(
+                    backend = self.backend,
+                    "a streamed request was refused, probably for its headers: set jwt.omitLargeClaims"
+                );
+                refused
+            }
         };
         if is_certain || reply.status().is_success() {
             backend.head_limit.note_refusal(self.backend, shortened.full_bytes);

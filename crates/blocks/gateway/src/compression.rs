@@ -44,6 +44,10 @@ pub(crate) fn accepts_gzip(request: &HeaderMap) -> bool {
 
 /// Gives the conditions of a request the entity tags that the backend knows.
 pub(crate) fn restore_tags(request: &mut HeaderMap) {
+    // A range of the plain bytes does not continue the compressed ones.
+    if request.contains_key(header::RANGE) {
+        return;
+    }
     for (_, value) in request
         .iter_mut()
         .filter(|(name, _)| [header::IF_MATCH, header::IF_NONE_MATCH].contains(name))

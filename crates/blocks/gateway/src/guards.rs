@@ -300,9 +300,16 @@ impl<'a> Audit<'a> {
         }
         let has_rewrite =
             other.rule.filters.path.is_some() || probe.guarded.rule.filters.path.is_some();
+        let admits_strangers = |name: &String| {
+            self.table.named.policies.get(name).is_some_and(|it| {
+                !it.has_login()
+                    && it.spec.allow.is_none()
+                    && it.options.allowed_addresses.is_empty()
+            })
+        };
         let is_plain = !has_rewrite
             && !probe.is_one_level_of(winner)
-            && of_other.iter().all(|it| own.contains(it));
+            && of_other.iter().all(|it| own.contains(it) || admits_strangers(it));
         match whereabouts {
             Whereabouts::OtherGateway => None,
             Whereabouts::Here | Whereabouts::Astray if is_plain => Some(Severity::Error),

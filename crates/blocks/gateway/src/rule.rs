@@ -72,6 +72,10 @@ impl Named {
         if policies.iter().filter(|it| it.transcoder.is_some()).count() > 1 {
             return Err("only one policy of a rule can have grpcJson".to_owned());
         }
+        if policies.iter().filter(|it| it.spec.api_key.is_some()).count() > 1 {
+            return Err("only one policy of a rule can have apiKey; the later ones see its claims"
+                .to_owned());
+        }
         Ok(policies)
     }
 }

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 #[tokio::test]
-async fn many_calls_share_one_connection() {
+async fn many_calls_share_connections() {
     let world = SimWorld::new(1);
     // Responds only once all requests have arrived, so they must be in flight at the same time.
     let all = Arc::new(tokio::sync::Barrier::new(50));
@@ -43,7 +43,7 @@ async fn many_calls_share_one_connection() {
         }
     });
     soon(&world, futures_util::future::join_all(calls)).await;
-    assert_eq!(server.accepted(), 1);
+    assert_eq!(server.accepted(), 2, "the one with the widest windows takes 32");
 }
 
 #[tokio::test]

@@ -88,14 +88,11 @@ impl ExternalAuth {
         }
         // It may have renewed the session.
         visitor.cookies.extend(answer.get_all(header::SET_COOKIE).iter().cloned());
-        let claims = match answer.get(&self.subject) {
-            Some(subject) => {
-                json!({"sub": String::from_utf8_lossy(subject.as_bytes())})
-            }
-            None if visitor.identity.is_some() => return Ok(ControlFlow::Continue(())),
-            // Even a nameless identity keeps the response out of shared caches.
-            None => json!({}),
-        };
+        // Even a nameless identity keeps the response out of shared caches.
+        let mut claims = visitor.identity.as_ref().map_or(json!({}), |it| it.claims.clone());
+        if let Some(subject) = answer.get(&self.subject) {
+            claims["sub"] = String::from_utf8_lossy(subject.as_bytes()).into();
+        }
         visitor.identity = Some(Arc::new(Identity::of(claims)));
         Ok(ControlFlow::Continue(()))
     }
@@ -111,7 +108,12 @@ impl ExternalAuth {
             is_of_resource
                 || !is_credential && self.passed.iter().any(|it| is_spelling_of(name, it))
         });
-        for (name, text) in [(METHOD, head.method.as_str()), (TARGET, target(head))] {
+        // The service must judge the host that has chosen the route, whatever a proxy has passed on.
+        let named = head.headers.get(header::HOST).and_then(|it| it.to_str().ok());
+        let host = head.uri.authority().map(|it| it.as_str()).or(named).unwrap_or_default();
+        for (name, text) in
+            [(client::HOST, host), (METHOD, head.method.as_str()), (TARGET, target(head))]
+        {
             headers.insert(
                 name,
                 HeaderValue::from_bytes(text.as_bytes()).unwrap_or(HeaderValue::from_static("")),

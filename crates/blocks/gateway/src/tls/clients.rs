@@ -19,6 +19,8 @@ use x509_parser::extensions::GeneralName;
 pub(super) struct Authorities {
     roots: Vec<CertificateDer<'static>>,
     revocations: Vec<CertificateRevocationListDer<'static>>,
+    /// The number of files that those come from.
+    pub(super) revocation_files: usize,
     is_optional: bool,
 }
 
@@ -39,6 +41,7 @@ impl Authorities {
             all.roots.extend(items(read_file(folder.join("ca.crt"))?)?);
             let revocations = folder.join("ca.crl");
             if revocations.exists() {
+                all.revocation_files += 1;
                 all.revocations.extend(items(read_file(revocations)?)?);
             }
         }
@@ -67,12 +70,39 @@ impl Authorities {
         Ok(())
     }
 
+    /// The verifier trusts each as it is. So an intermediate authority that is revoked is left out here, with those below it.
+    fn unrevoked_roots(&self) -> Result<Vec<&CertificateDer<'static>>, TlsError> {
+        let mut roots = Vec::new();
+        for root in &self.roots {
+            let (_, parsed) =
+                x509_parser::parse_x509_certificate(root).map_err(|_| TlsError::NoCertificate)?;
+            roots.push((root, parsed));
+        }
+        let mut revoked = Vec::new();
+        for (_, list) in
+            self.revocations.iter().filter_map(|it| x509_parser::parse_x509_crl(it).ok())
+        {
+            revoked.extend(roots.extract_if(.., |(_, root)| {
+                root.issuer().as_raw() == list.issuer().as_raw()
+                    && list.iter_revoked_certificates().any(|it| *it.serial() == root.serial)
+            }));
+        }
+        while let Some((_, issuer)) = revoked.pop() {
+            revoked.extend(
+                roots.extract_if(.., |(_, root)| {
+                    root.issuer().as_raw() == issuer.subject().as_raw()
+                }),
+            );
+        }
+        Ok(roots.into_iter().map(|(root, _)| root).collect())
+    }
+
     pub(super) fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         if self.roots.is_empty() {
             return Ok(WebPkiClientVerifier::no_client_auth());
         }
         let mut roots = RootCertStore::empty();
-        for root in &self.roots {
+        for root in self.unrevoked_roots()? {
             roots.add(root.clone()).map_err(|_| TlsError::NoCertificate)?;
         }
         let builder = WebPkiClientVerifier::builder_with_provider(

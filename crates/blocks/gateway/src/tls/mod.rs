@@ -41,7 +41,9 @@ enum TlsError {
     NoCertificate,
     #[error("ca.crl is no revocation list")]
     NoRevocationList,
-    #[error("ca.crl has a list of {0}, whose certificate is not in ca.crt")]
+    #[error("ca.crl is gone; its lists stay in force only until the routes are next loaded")]
+    RevocationListGone,
+    #[error("ca.crl has a list of {0}, so add that authority's certificate to ca.crt")]
     ForeignRevocationList(String),
     #[error(transparent)]
     Key(#[from] rustls::Error),
@@ -179,6 +181,9 @@ impl Tls {
         for port in self.ports.values() {
             let reloaded =
                 Authorities::read(&self.folder, port.validation.as_ref()).and_then(|new| {
+                    if new.revocation_files < port.current.load().authorities.revocation_files {
+                        return Err(TlsError::RevocationListGone);
+                    }
                     if new != port.current.load().authorities {
                         port.current.store(Configured::new(new, &port.resolver)?);
                     }

@@ -107,7 +107,14 @@ impl Runner {
         let is_over = |run: &str| self.record().is_none_or(|it| it.has_ended() || it.run != run);
         let results = self.inbox.events.iter().chain(&self.results);
         let results = results.filter_map(|it| Some((&it.run, activity_of(&it.event)?, Some(it))));
-        let losses = self.losses.iter().map(|(run, number)| (run, *number, None));
+        let is_restarted = |run: &str, number: i32| {
+            self.hub.activities.in_flight(&self.keys.instance, run).contains(&number)
+        };
+        let losses = self
+            .losses
+            .iter()
+            .filter(|(run, number)| !is_restarted(run, *number))
+            .map(|(run, number)| (run, *number, None));
         let reports: Vec<Report> = results
             .chain(losses)
             .filter(|(run, ..)| is_over(run))
