@@ -621,7 +621,7 @@ fn real_clients_use_websockets_events_grpc_and_tokens() -> Result<()> {
 #[test]
 fn the_timeout_of_a_rule_holds_beside_that_of_a_policy() -> Result<()> {
     let policy = "---\n{apiVersion: dapr.io/v1alpha1, kind: Resiliency, metadata: {name: r}, spec: {policies: {timeouts: {t: 1m}}, targets: {apps: {shop: {timeout: t}}}}}\n";
-    let rule = format!("timeouts: {{backendRequest: 1s}}, {TO_SHOP}");
+    let rule = format!("timeouts: {{request: 1m, backendRequest: 1s}}, {TO_SHOP}");
     let shop = Shop::open(&(route("all", &[&rule]) + policy), |it| it)?;
     assert_eq!(refusal(&shop.get("/slow", &[])), (504, "TIMEOUT".to_owned()));
     Ok(())

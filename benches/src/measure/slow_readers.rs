@@ -21,20 +21,29 @@ const READERS: usize = 3_000;
 const RESPONSE_BYTES: usize = 8_000_000;
 const BYTES_A_SECOND: usize = 4 << 10;
 const SECONDS: u32 = 20;
+const FILLED_WITHIN: Duration = Duration::from_secs(5);
 const PROBES_A_SECOND: u32 = 20;
 
-/// Returns the p99 of the other client's requests, in nanoseconds.
-fn read_slowly(port: u16) -> Result<f64> {
+/// Returns the p99 of the other client's requests, and how many readers had data in the last second.
+fn read_slowly(port: u16) -> Result<String> {
     let mut readers = Vec::new();
     for _ in 0..READERS {
         let mut reader = TcpStream::connect(("127.0.0.1", port))?;
-        reader.set_read_timeout(Some(Duration::from_secs(60)))?;
+
         reader.write_all(&request("GET", "/app/large", &[], b""))?;
+        // Some get nothing when a proxy has used up the kernel's memory for sockets.
+        reader.set_nonblocking(true)?;
         readers.push(reader);
     }
     let mut latencies = Vec::new();
+    // The proxy first fills the buffers of all sockets.
+    thread::sleep(FILLED_WITHIN);
+    let mut served = 0;
     for _ in 0..SECONDS {
-        readers.iter_mut().try_for_each(|it| it.read_exact(&mut [0; BYTES_A_SECOND]))?;
+        served = readers
+            .iter_mut()
+            .filter_map(|it| it.read_exact(&mut [0; BYTES_A_SECOND]).ok())
+            .count();
         for _ in 0..PROBES_A_SECOND {
             let began = Instant::now();
             ensure!(
@@ -46,7 +55,8 @@ fn read_slowly(port: u16) -> Result<f64> {
         }
     }
     latencies.sort_unstable();
-    Ok(latencies[latencies.len() * 99 / 100].as_nanos() as f64)
+    let p99 = time(latencies[latencies.len() * 99 / 100].as_nanos() as f64);
+    Ok(format!("{p99}; {served} readers have data"))
 }
 
 fn caddy(home: &Folder, app: &Server) -> Result<Server> {
@@ -87,7 +97,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         )
         .beside(format!("Caddy: {other_mib} MiB"))
         .goal("less than Caddy", own_mib < other_mib),
-        Figure::new("p99 of another client meanwhile", time(own_latency))
-            .beside(format!("Caddy: {}", time(other_latency))),
+        Figure::new("p99 of another client meanwhile", own_latency)
+            .beside(format!("Caddy: {other_latency}")),
     ])
 }

@@ -72,17 +72,13 @@ fn replicas_obtain_one_certificate_by_acme_and_renew_it() -> Result<()> {
 }
 
 #[test]
-fn a_client_needs_a_certificate_that_is_not_revoked_and_an_expiry_is_reported() -> Result<()> {
+fn a_client_needs_a_certificate_of_a_current_authority_and_an_expiry_is_reported() -> Result<()> {
     let folder = Folder::new("tls")?;
-    folder.write("own/index", "")?;
-    folder.write("ca.cnf", "[ca]\ndefault_ca=own\n[own]\ndatabase=own/index\ndefault_md=sha256\ncrlnumber=number\ncertificate=own/ca.crt\nprivate_key=own/ca.key\n")?;
-    folder.write("number", "01\n")?;
+    fs::create_dir(folder.join("own"))?;
     let signed = " -CA own/ca.crt -CAkey own/ca.key -addext basicConstraints=CA:FALSE";
     for (file, name, more) in [
         ("own/ca", "ca", ""),
         ("own/tls", "localhost", signed),
-        ("branch", "branch", " -CA own/ca.crt -CAkey own/ca.key"),
-        ("cy", "cy", &signed.replace("own/ca", "branch")),
         ("ada", "ada", signed),
         ("bob", "bob", signed),
         ("eve", "ada", ""),
@@ -94,9 +90,6 @@ fn a_client_needs_a_certificate_that_is_not_revoked_and_an_expiry_is_reported() 
             ),
         )?;
     }
-    let joined =
-        |files: [&str; 2]| files.map(|it| fs::read_to_string(folder.join(it)).unwrap()).concat();
-    folder.write("own/ca.crt", &joined(["own/ca.crt", "branch.crt"]))?;
     let port = ports::free();
     let spec = json!({
         "tls": {"frontend": {"default": {"validation": {"caCertificateRefs": [{"name": "own"}]}}}},
@@ -111,19 +104,18 @@ fn a_client_needs_a_certificate_that_is_not_revoked_and_an_expiry_is_reported() 
             && refused.log().contains("without client certificates")
     );
     let shop = Shop::open(&files, |it| it.flag("--tls-dir", &folder.path().to_string_lossy()))?;
-    let request = format!("--cacert own/ca.crt https://localhost:{port}/mine");
+    fs::copy(folder.join("own/ca.crt"), folder.join("root.crt"))?;
+    let request = format!("--cacert root.crt https://localhost:{port}/mine");
     let with = |name: &str| curl(&folder, &format!("--cert {name}.crt --key {name}.key {request}"));
     assert!(with("ada").unwrap().contains(r#""outrigger-subject":"CN=ada""#));
     assert_eq!([with("eve"), curl(&folder, &request)], [None, None]);
-    openssl(&folder, "ca -config ca.cnf -gencrl -crldays 1 -out old.crl")?;
-    openssl(&folder, "ca -config ca.cnf -revoke ada.crt")?;
-    openssl(&folder, "ca -config ca.cnf -revoke branch.crt")?;
-    assert!(with("cy").is_some());
-    openssl(&folder, "ca -config ca.cnf -gencrl -crldays 1 -out new.crl")?;
-    folder.write("own/ca.crl", &joined(["old.crl", "new.crl"]))?;
-    eventually("the revocation", || with("ada").is_none().then_some(()));
-    assert_eq!(with("cy"), None);
+    let seen =
+        curl(&folder, &format!("--cert ada.crt --key ada.key -H client_cert:forged {request}"))
+            .unwrap();
+    assert!(seen.contains(r#""client-cert":":MII"#) && !seen.contains("forged"), "{seen}");
     assert!(with("bob").unwrap().contains("ERR_GATEWAY_FORBIDDEN"));
+    fs::rename(folder.join("eve.crt"), folder.join("own/ca.crt"))?;
+    eventually("the other authority", || with("ada").is_none().then_some(()));
     openssl(&folder, "x509 -in own/tls.crt -signkey own/tls.key -days 0 -out old.crt")?;
     fs::rename(folder.join("old.crt"), folder.join("own/tls.crt"))?;
     await_problem(&shop.gateway, "certificate-expires");

@@ -100,6 +100,19 @@ fn tokens_of_tenants_in_cookies_and_with_many_groups_pass() -> Result<()> {
 }
 
 #[test]
+fn a_rule_has_one_login() -> Result<()> {
+    let mut refused =
+        Start::gateway(ports::free(), &guarded_by("a", &["{apiKey: {}}", "{apiKey: {header: b}}"]))
+            .launch()?;
+    assert!(
+        !refused.wait(wait::SOON)?.success() && refused.log().contains("has a login"),
+        "{}",
+        refused.log()
+    );
+    Ok(())
+}
+
+#[test]
 fn a_browser_logs_in_through_oauth2_proxy() -> Result<()> {
     let provider = App::start(provider)?;
     let folder = Folder::new("login")?;

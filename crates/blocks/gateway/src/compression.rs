@@ -32,7 +32,7 @@ fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> 
         .map(|it| it.replace([' ', '\t'], "").to_ascii_lowercase())
 }
 
-pub(crate) fn accepts_gzip(request: &HeaderMap) -> bool {
+fn accepts_gzip(request: &HeaderMap) -> bool {
     let weight_of = |coding: &str| {
         items(request, header::ACCEPT_ENCODING).find_map(|item| {
             let (name, weight) = item.split_once(";q=").unwrap_or((&item, "1"));
@@ -42,21 +42,46 @@ pub(crate) fn accepts_gzip(request: &HeaderMap) -> bool {
     weight_of("gzip").or_else(|| weight_of("*")).is_some_and(|weight: f32| weight > 0.0)
 }
 
-/// Gives the conditions of a request the entity tags that the backend knows.
-pub(crate) fn restore_tags(request: &mut HeaderMap) {
-    // A range of the plain bytes does not continue the compressed ones.
-    if request.contains_key(header::RANGE) {
-        return;
-    }
-    for (_, value) in request
-        .iter_mut()
-        .filter(|(name, _)| [header::IF_MATCH, header::IF_NONE_MATCH].contains(name))
-    {
-        if let Ok(text) = value.to_str()
-            && let Ok(restored) = text.replace(TAG_ENDING, "\"").try_into()
-        {
-            *value = restored;
+/// What a request has said about gzip.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Wishes {
+    accepts_gzip: bool,
+    /// Whether its condition has named the entity tag of a compressed response.
+    has_gzip_tag: bool,
+}
+
+impl Wishes {
+    /// Also gives the conditions of the request the entity tags that the backend knows.
+    pub(crate) fn take(request: &mut HeaderMap) -> Self {
+        let mut wishes = Self { accepts_gzip: accepts_gzip(request), has_gzip_tag: false };
+        // A range of the plain bytes does not continue the compressed ones.
+        if request.contains_key(header::RANGE) {
+            return wishes;
         }
+        for (_, value) in request
+            .iter_mut()
+            .filter(|(name, _)| [header::IF_MATCH, header::IF_NONE_MATCH].contains(name))
+        {
+            if let Ok(text) = value.to_str()
+                && text.contains(TAG_ENDING)
+                && let Ok(restored) = text.replace(TAG_ENDING, "\"").try_into()
+            {
+                *value = restored;
+                wishes.has_gzip_tag = true;
+            }
+        }
+        wishes
+    }
+}
+
+/// A strong tag promises the same bytes, so it has to change. A weak one would fail every `If-Match`.
+fn mark_tag(headers: &mut HeaderMap) {
+    if let Some(tag) = headers.get_mut(header::ETAG)
+        && !tag.as_bytes().starts_with(b"W/")
+        && let Some(start) = tag.as_bytes().strip_suffix(b"\"")
+        && let Ok(own) = HeaderValue::from_bytes(&[start, TAG_ENDING.as_bytes()].concat())
+    {
+        *tag = own;
     }
 }
 
@@ -80,17 +105,20 @@ fn applies(settings: &Compression, headers: &HeaderMap) -> bool {
     is_wanted && !is_message_stream && !is_fixed
 }
 
-/// Compresses `reply` if it is worth that, and if gzip `is_accepted`.
-pub(crate) fn apply(settings: &Compression, is_accepted: bool, reply: &mut Reply) {
+/// Compresses `reply` if it is worth that, and if the client accepts gzip.
+pub(crate) fn apply(settings: &Compression, wishes: Wishes, reply: &mut Reply) {
     if reply.status() != StatusCode::NOT_MODIFIED && !applies(settings, reply.headers()) {
         return;
     }
     if !items(reply.headers(), header::VARY).any(|it| it == "accept-encoding") {
         reply.headers_mut().append(header::VARY, header::ACCEPT_ENCODING.into());
     }
+    if reply.status() == StatusCode::NOT_MODIFIED && wishes.has_gzip_tag {
+        mark_tag(reply.headers_mut());
+    }
     let is_small = reply.body().is_end_stream()
         || reply.body().size_hint().upper().is_some_and(|it| it < settings.min_bytes);
-    if !is_accepted
+    if !wishes.accepts_gzip
         || is_small
         || [StatusCode::PARTIAL_CONTENT, StatusCode::NOT_MODIFIED].contains(&reply.status())
     {
@@ -101,14 +129,7 @@ pub(crate) fn apply(settings: &Compression, is_accepted: bool, reply: &mut Reply
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::ACCEPT_RANGES);
     headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    // A strong tag promises the same bytes. A weak one would fail every `If-Match`.
-    if let Some(tag) = headers.get_mut(header::ETAG)
-        && !tag.as_bytes().starts_with(b"W/")
-        && let Some(start) = tag.as_bytes().strip_suffix(b"\"")
-        && let Ok(own) = HeaderValue::from_bytes(&[start, TAG_ENDING.as_bytes()].concat())
-    {
-        *tag = own;
-    }
+    mark_tag(headers);
     let plain = std::mem::take(reply.body_mut());
     *reply.body_mut() = Body::new(Gzip {
         plain,

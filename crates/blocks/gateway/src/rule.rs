@@ -72,9 +72,15 @@ impl Named {
         if policies.iter().filter(|it| it.transcoder.is_some()).count() > 1 {
             return Err("only one policy of a rule can have grpcJson".to_owned());
         }
-        if policies.iter().filter(|it| it.spec.api_key.is_some()).count() > 1 {
-            return Err("only one policy of a rule can have apiKey; the later ones see its claims"
-                .to_owned());
+        // Idempotency keys, caches and limits go by one identity, so only the first login names the client.
+        let mut later_logins = policies.iter().filter(|it| it.has_login()).skip(1);
+        if let Some(policy) =
+            later_logins.find(|it| it.spec.jwt.is_some() || it.spec.api_key.is_some())
+        {
+            return Err(format!(
+                "{} cannot have jwt or apiKey, since an earlier policy of the rule has a login",
+                policy.name
+            ));
         }
         Ok(policies)
     }

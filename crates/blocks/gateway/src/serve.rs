@@ -43,7 +43,7 @@ pub(crate) struct Exchange<'a> {
     session: Option<Visit<'a>>,
     pub(crate) visitor: Visitor,
     pub(crate) request_id: Option<(HeaderName, HeaderValue)>,
-    accepts_gzip: bool,
+    compression: compression::Wishes,
 }
 
 fn malformed(detail: impl ToString) -> Refusal {
@@ -135,7 +135,7 @@ pub(crate) async fn answer(
         kind.strip_prefix(b"application/grpc").is_some_and(|rest| !rest.starts_with(b"-web"));
     let trace = Trace::from_headers(&*host.world, &head.headers, sampling);
     let sender = Sender { address: client.address, is_secure: false, is_proxied: false };
-    let visitor = Visitor { sender, identity: None, cookies: Vec::new() };
+    let visitor = Visitor { sender, login: None, certified: None, cookies: Vec::new() };
     let mut x = Exchange {
         host,
         trace,
@@ -145,7 +145,7 @@ pub(crate) async fn answer(
         session: None,
         visitor,
         request_id: None,
-        accepts_gzip: false,
+        compression: compression::Wishes::default(),
     };
     let origin = head.headers.get(header::ORIGIN).cloned();
     let (mut reply, code) = match x.route(gateway, (port, client), &mut head, &mut body).await {
@@ -266,8 +266,7 @@ impl<'a> Exchange<'a> {
             mirror::start(self, &entry.rule, &copy, &path, &mut body);
         }
         let forward = Forward { x: self, rule: &entry.rule, backend: &backend.name, head, path };
-        let mut reply =
-            forward.answer(backend, body, upgrading, self.visitor.identity.as_deref()).await?;
+        let mut reply = forward.answer(backend, body, upgrading, self.visitor.identity()).await?;
         download::watch(self.host, &backend.name, reply.body_mut());
         self.session.iter_mut().for_each(|it| it.note_instance(&reply));
         remove_headers(reply.headers_mut(), is_internal);
@@ -352,7 +351,7 @@ impl<'a> Exchange<'a> {
             if let Some(settings) =
                 rule.policies.iter().find_map(|it| it.options.compression.as_ref())
             {
-                compression::apply(settings, self.accepts_gzip, reply);
+                compression::apply(settings, self.compression, reply);
             }
         }
         // After the rule's changes, which must not remove these.

@@ -101,7 +101,8 @@ impl Timeouts {
     #[must_use]
     pub fn answer_by(self, deadline: Deadline) -> Self {
         let answer_by = Some(earlier(self.answer_by, deadline));
-        Self { answer_by, response: None, ..self }
+        let response = if self.is_response_fixed { self.response } else { None };
+        Self { answer_by, response, ..self }
     }
 
     /// Sets a deadline for the whole call, in place of all idle timeouts.

@@ -88,12 +88,13 @@ impl ExternalAuth {
         }
         // It may have renewed the session.
         visitor.cookies.extend(answer.get_all(header::SET_COOKIE).iter().cloned());
-        // Even a nameless identity keeps the response out of shared caches.
-        let mut claims = visitor.identity.as_ref().map_or(json!({}), |it| it.claims.clone());
-        if let Some(subject) = answer.get(&self.subject) {
-            claims["sub"] = String::from_utf8_lossy(subject.as_bytes()).into();
+        if visitor.login.is_none() {
+            // Even a nameless identity keeps the response out of shared caches.
+            let claims = answer
+                .get(&self.subject)
+                .map_or(json!({}), |it| json!({"sub": String::from_utf8_lossy(it.as_bytes())}));
+            visitor.login = Some(Arc::new(Identity::of(claims)));
         }
-        visitor.identity = Some(Arc::new(Identity::of(claims)));
         Ok(ControlFlow::Continue(()))
     }
 
@@ -119,7 +120,7 @@ impl ExternalAuth {
                 HeaderValue::from_bytes(text.as_bytes()).unwrap_or(HeaderValue::from_static("")),
             );
         }
-        if let Some(identity) = &visitor.identity {
+        if let Some(identity) = visitor.identity() {
             identity.write_to(&mut headers);
         }
         headers

@@ -45,10 +45,17 @@ pub(crate) struct Policy {
 /// The client of a request, as the policies of its rule get to know it.
 pub(crate) struct Visitor {
     pub(crate) sender: Sender,
-    /// By its latest login.
-    pub(crate) identity: Option<Arc<Identity>>,
+    /// Who it is by the rule's login, and by its certificate.
+    pub(crate) login: Option<Arc<Identity>>,
+    pub(crate) certified: Option<Arc<Identity>>,
     /// The cookies that its response sets.
     pub(crate) cookies: Vec<HeaderValue>,
+}
+
+impl Visitor {
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        self.login.as_deref().or(self.certified.as_deref())
+    }
 }
 
 /// Why a service that a policy asks has failed the last time, if it has.
@@ -230,11 +237,13 @@ impl Policy {
         let address = visitor.sender.address;
         let is_allowed =
             self.allowed_addresses.is_empty() || Network::any_has(&self.allowed_addresses, address);
-        if !is_allowed || Network::any_has(&self.denied_addresses, address) {
+        // A client that a proxy could not name may be any of the denied ones.
+        let may_be_denied = address.is_unspecified() && !self.denied_addresses.is_empty();
+        if !is_allowed || may_be_denied || Network::any_has(&self.denied_addresses, address) {
             return Err(forbidden());
         }
         if let Some(identity) = self.identify(host, head).await? {
-            visitor.identity = Some(identity);
+            visitor.login = Some(identity);
         }
         if let Some(service) = &self.external_auth
             && let ControlFlow::Break(reply) =
@@ -243,19 +252,14 @@ impl Policy {
             return Ok(ControlFlow::Break(reply));
         }
         if let Some(allow) = &self.allow {
-            if let Some(identity) = &visitor.identity {
+            if let Some(identity) = visitor.identity() {
                 head.extensions.insert(Claims(identity.claims.clone()));
             }
             allow.pass(&address.to_string(), head).await.map_err(|_| forbidden())?;
         }
         if let Some(limiter) = &self.limiter {
             limiter
-                .count(
-                    host,
-                    visitor.sender,
-                    visitor.identity.as_deref(),
-                    self.options.is_limit_shared,
-                )
+                .count(host, visitor.sender, visitor.identity(), self.options.is_limit_shared)
                 .await?;
         }
         Ok(ControlFlow::Continue(()))
@@ -279,7 +283,8 @@ impl Policy {
             }
             match found {
                 Some(Some(identity)) => return Ok(Some(identity)),
-                _ if self.jwt.is_some() && head.headers.contains_key(header::AUTHORIZATION) => {}
+                _ if self.options.token_cookie.is_some()
+                    || self.jwt.is_some() && head.headers.contains_key(header::AUTHORIZATION) => {}
                 Some(None) => return Err(unauthorized("the API key is not valid")),
                 None => {
                     return Err(Refusal::new(

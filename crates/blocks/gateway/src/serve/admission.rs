@@ -1,13 +1,16 @@
 //! Whether the client of a request is let in: its certificate, and the policies of its rule.
 
 use super::Exchange;
-use crate::{Gateway, api::codes, compression, refusal::Refusal, rule::Rule, tls};
+use crate::{
+    Gateway, api::codes, client::is_spelling_of, compression, refusal::Refusal, rule::Rule, tls,
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts};
 use outrigger_server::{Client, fresh_id, http::Reply};
 use std::{net::SocketAddr, ops::ControlFlow, sync::Arc};
 
-const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("outrigger-client-certificate");
+/// That of RFC 9440. By its name it is a credential, so stored responses are bound to it.
+const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("client-cert");
 /// The longest id of a request that is taken from a proxy.
 const REQUEST_ID_BYTES_MAX: usize = 200;
 
@@ -26,10 +29,15 @@ impl Exchange<'_> {
             );
             return Err(refusal.header(header::CONNECTION, "close"));
         }
+        if gateway.table.named.has_client_certificates {
+            outrigger_calls::remove_headers(headers, |name| {
+                is_spelling_of(name, &CLIENT_CERTIFICATE)
+            });
+        }
         if let Some(certificate) = client.certificates.first() {
-            self.visitor.identity = tls::holder(certificate).map(Arc::new);
+            self.visitor.certified = tls::holder(certificate).map(Arc::new);
             headers.extend(
-                HeaderValue::try_from(STANDARD.encode(certificate))
+                HeaderValue::try_from(format!(":{}:", STANDARD.encode(certificate)))
                     .map(|it| (CLIENT_CERTIFICATE, it)),
             );
         }
@@ -60,12 +68,11 @@ impl Exchange<'_> {
             {
                 return Ok(ControlFlow::Break(reply));
             }
-            if policy.options.compression.is_some() {
-                self.accepts_gzip = compression::accepts_gzip(&head.headers);
-                compression::restore_tags(&mut head.headers);
-            }
         }
-        if let Some(identity) = &self.visitor.identity {
+        if rule.policies.iter().any(|it| it.options.compression.is_some()) {
+            self.compression = compression::Wishes::take(&mut head.headers);
+        }
+        if let Some(identity) = self.visitor.identity() {
             identity.write_to(&mut head.headers);
         }
         Ok(ControlFlow::Continue(()))

@@ -33,7 +33,7 @@ pub(crate) enum Source {
 
 #[derive(Debug)]
 pub(crate) struct Certificate {
-    name: String,
+    pub(super) name: String,
     pub(super) source: Source,
     /// `None` until ACME has given one.
     pub(super) current: ArcSwapOption<Issued>,

@@ -7,27 +7,18 @@ use outrigger_resources::gateway::ClientValidation;
 use rustls::{
     RootCertStore,
     crypto::aws_lc_rs::default_provider,
-    pki_types::{CertificateDer, CertificateRevocationListDer, pem::PemObject},
+    pki_types::{CertificateDer, pem::PemObject},
     server::{WebPkiClientVerifier, danger::ClientCertVerifier},
 };
 use serde_json::json;
 use std::{path::Path, sync::Arc};
 use x509_parser::extensions::GeneralName;
 
-/// The content of the files `ca.crt` and `ca.crl` of a port.
+/// The content of the files `ca.crt` of a port.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Authorities {
     roots: Vec<CertificateDer<'static>>,
-    revocations: Vec<CertificateRevocationListDer<'static>>,
-    /// The number of files that those come from.
-    pub(super) revocation_files: usize,
     is_optional: bool,
-}
-
-/// The items of a PEM file, or else the file itself as DER. So a file that is neither is an error later, and not an empty list.
-fn items<T: PemObject + From<Vec<u8>>>(content: Vec<u8>) -> Result<Vec<T>, TlsError> {
-    let items: Vec<T> = T::pem_slice_iter(&content).collect::<Result<_, _>>()?;
-    Ok(if items.is_empty() { vec![content.into()] } else { items })
 }
 
 impl Authorities {
@@ -36,65 +27,19 @@ impl Authorities {
         validation: Option<&ClientValidation>,
     ) -> Result<Self, TlsError> {
         let Some(validation) = validation else { return Ok(Self::default()) };
-        let mut all = Self { is_optional: validation.is_optional, ..Self::default() };
-        for folder in validation.authorities.iter().map(|name| tls_dir.join(name)) {
-            all.roots.extend(items(read_file(folder.join("ca.crt"))?)?);
-            let revocations = folder.join("ca.crl");
-            if revocations.exists() {
-                all.revocation_files += 1;
-                all.revocations.extend(items(read_file(revocations)?)?);
-            }
-        }
-        // Only the first list of an issuer counts, so that has to be its newest.
-        all.revocations.sort_by_cached_key(|list| {
-            let parsed = x509_parser::parse_x509_crl(list).ok();
-            std::cmp::Reverse(
-                parsed.map(|(_, it)| (it.last_update().timestamp(), it.crl_number().cloned())),
-            )
-        });
-        all.check_revocations()?;
-        Ok(all)
-    }
-
-    /// The list of another authority would revoke nothing, and silently replace the right one.
-    fn check_revocations(&self) -> Result<(), TlsError> {
-        for list in &self.revocations {
-            let (_, list) =
-                x509_parser::parse_x509_crl(list).map_err(|_| TlsError::NoRevocationList)?;
-            let mut roots =
-                self.roots.iter().filter_map(|it| x509_parser::parse_x509_certificate(it).ok());
-            if !roots.any(|(_, root)| root.subject().as_raw() == list.issuer().as_raw()) {
-                return Err(TlsError::ForeignRevocationList(list.issuer().to_string()));
-            }
-        }
-        Ok(())
-    }
-
-    /// The verifier trusts each as it is. So an intermediate authority that is revoked is left out here, with those below it.
-    fn unrevoked_roots(&self) -> Result<Vec<&CertificateDer<'static>>, TlsError> {
         let mut roots = Vec::new();
-        for root in &self.roots {
-            let (_, parsed) =
-                x509_parser::parse_x509_certificate(root).map_err(|_| TlsError::NoCertificate)?;
-            roots.push((root, parsed));
+        for folder in validation.authorities.iter().map(|name| tls_dir.join(name)) {
+            // Other gateways read this file, so its owner would believe that it is in force.
+            if folder.join("ca.crl").exists() {
+                return Err(TlsError::RevocationList);
+            }
+            let content = read_file(folder.join("ca.crt"))?;
+            let found: Vec<_> =
+                CertificateDer::pem_slice_iter(&content).collect::<Result<_, _>>()?;
+            // Without PEM the file is taken for DER. So an empty one is an error later, and not an open port.
+            roots.extend(if found.is_empty() { vec![content.into()] } else { found });
         }
-        let mut revoked = Vec::new();
-        for (_, list) in
-            self.revocations.iter().filter_map(|it| x509_parser::parse_x509_crl(it).ok())
-        {
-            revoked.extend(roots.extract_if(.., |(_, root)| {
-                root.issuer().as_raw() == list.issuer().as_raw()
-                    && list.iter_revoked_certificates().any(|it| *it.serial() == root.serial)
-            }));
-        }
-        while let Some((_, issuer)) = revoked.pop() {
-            revoked.extend(
-                roots.extract_if(.., |(_, root)| {
-                    root.issuer().as_raw() == issuer.subject().as_raw()
-                }),
-            );
-        }
-        Ok(roots.into_iter().map(|(root, _)| root).collect())
+        Ok(Self { roots, is_optional: validation.is_optional })
     }
 
     pub(super) fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
@@ -102,16 +47,13 @@ impl Authorities {
             return Ok(WebPkiClientVerifier::no_client_auth());
         }
         let mut roots = RootCertStore::empty();
-        for root in self.unrevoked_roots()? {
+        for root in &self.roots {
             roots.add(root.clone()).map_err(|_| TlsError::NoCertificate)?;
         }
         let builder = WebPkiClientVerifier::builder_with_provider(
             Arc::new(roots),
             Arc::new(default_provider()),
-        )
-        .with_crls(self.revocations.clone())
-        // Not every authority has a list.
-        .allow_unknown_revocation_status();
+        );
         Ok(if self.is_optional { builder.allow_unauthenticated() } else { builder }.build()?)
     }
 }

@@ -39,16 +39,14 @@ enum TlsError {
     Pem(#[from] pem::Error),
     #[error("a file has no valid X.509 certificate")]
     NoCertificate,
-    #[error("ca.crl is no revocation list")]
-    NoRevocationList,
-    #[error("ca.crl is gone; its lists stay in force only until the routes are next loaded")]
-    RevocationListGone,
-    #[error("ca.crl has a list of {0}, so add that authority's certificate to ca.crt")]
-    ForeignRevocationList(String),
+    #[error(
+        "revocation lists are not supported: remove ca.crl, and keep clients out with allow in a RoutePolicy"
+    )]
+    RevocationList,
     #[error(transparent)]
     Key(#[from] rustls::Error),
     #[error(transparent)]
-    Revocations(#[from] VerifierBuilderError),
+    Verifier(#[from] VerifierBuilderError),
 }
 
 impl TlsError {
@@ -148,6 +146,13 @@ impl Tls {
             let opened =
                 previous.and_then(find).map_or_else(|| Certificate::open(name, source), Ok);
             let opened = opened.map_err(|error| error.of(&format!("the certificate {name}")))?;
+            // A new directory, which may be mistyped, does not cost a name its certificate.
+            let mut former = previous.into_iter().flat_map(|it| &it.certificates);
+            if opened.current.load().is_none()
+                && let Some(former) = former.find(|it| it.name == *name)
+            {
+                opened.current.store(former.current.load_full());
+            }
             self.certificates.push(Arc::clone(&opened));
             Ok(opened)
         };
@@ -159,7 +164,7 @@ impl Tls {
         Some(Arc::clone(&self.ports.get(port)?.current.load().config))
     }
 
-    /// Whether a client with this chain, which may be empty, is let in now. Its connection may be older than a reload or a revocation.
+    /// Whether a client with this chain, which may be empty, is let in now. Its connection may be older than the authorities in force.
     pub(crate) fn admits(
         &self,
         port: &SocketAddr,
@@ -181,9 +186,6 @@ impl Tls {
         for port in self.ports.values() {
             let reloaded =
                 Authorities::read(&self.folder, port.validation.as_ref()).and_then(|new| {
-                    if new.revocation_files < port.current.load().authorities.revocation_files {
-                        return Err(TlsError::RevocationListGone);
-                    }
                     if new != port.current.load().authorities {
                         port.current.store(Configured::new(new, &port.resolver)?);
                     }
