@@ -90,10 +90,12 @@ pub(crate) fn start(command: Command) -> Running {
 /// A free port that was not handed out before. It is below those that the kernel chooses, so that no runtime takes it before the
 /// test binds it.
 pub(crate) fn free_port() -> u16 {
+    /// A console whose port is in use takes the next one, so that one goes to no other test.
+    const STEP: u16 = 2;
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Test processes that run side by side begin at different places.
     let first = 11_000 + u16::try_from(std::process::id() % 20_000).unwrap();
-    let mut ports = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
+    let mut ports = std::iter::repeat_with(|| first + NEXT.fetch_add(STEP, Ordering::Relaxed));
     ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap()
 }
 
