@@ -1,6 +1,6 @@
 //! One public key of a token issuer (RFC 7517).
 
-use super::token::{Header, Token};
+use super::token::{ES512, Header, Token};
 use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, UnparsedPublicKey};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, crypto, jwk::Jwk};
@@ -22,7 +22,7 @@ pub(super) struct SigningKey {
 #[derive(Clone)]
 enum Material {
     Common(DecodingKey),
-    /// A point for ES512, which `jsonwebtoken` lacks.
+    /// A point for [`ES512`].
     P521(Vec<u8>),
 }
 
@@ -64,7 +64,7 @@ impl SigningKey {
             Material::Common(key) => {
                 header.alg.parse().is_ok_and(|it: Algorithm| it.family() == key.family())
             }
-            Material::P521(_) => header.alg == "ES512",
+            Material::P521(_) => header.alg == ES512,
         };
         has_algorithm
             && (header.kid.is_none() || header.kid == self.id)

@@ -1,12 +1,15 @@
 //! A JSON Web Token (RFC 7519), and the checks of its claims, with what large issuers do differently.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use jsonwebtoken::Algorithm;
 use outrigger_kernel::Wall;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
 /// The tolerated clock skew between issuer and runtime, in seconds; the same as in Dapr.
 const CLOCK_SKEW_SECONDS: f64 = 300.0;
+/// The one supported algorithm that `jsonwebtoken` lacks.
+pub(super) const ES512: &str = "ES512";
 /// Stands for the claim `tid` in the issuer of an Entra ID app that has several tenants.
 pub(super) const TENANT: &str = "{tenantid}";
 /// Google names itself in both ways.
@@ -29,6 +32,15 @@ pub(super) struct Header {
     #[serde(default)]
     crit: Vec<String>,
     b64: Option<bool>,
+}
+
+impl Header {
+    /// Whether its algorithm and extensions are known. If not, no key can match, and fetching keys for it would only delay
+    /// the fetch for a rotated key.
+    fn is_supported(&self) -> bool {
+        let is_known_algorithm = self.alg == ES512 || self.alg.parse::<Algorithm>().is_ok();
+        is_known_algorithm && self.b64 != Some(false) && self.crit.iter().all(|it| it == "b64")
+    }
 }
 
 /// Why a token is refused.
@@ -63,10 +75,7 @@ impl<'a> Token<'a> {
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let (signed, signature) = text.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
-        let header: Header = decoded(header)?;
-        if header.b64 == Some(false) || header.crit.iter().any(|it| it != "b64") {
-            return None;
-        }
+        let header = decoded(header).filter(Header::is_supported)?;
         Some(Self { header, claims: decoded(claims)?, signed: signed.as_bytes(), signature })
     }
 
