@@ -13,14 +13,19 @@ use std::{
 };
 
 const WEB: &str = "crates/blocks/console/web";
-const TYPESCRIPT: &str = "node_modules/typescript/bin/tsc";
+pub(crate) const OPENAPI: &str = "docs/reference/openapi.json";
+pub(crate) const OPENAPI_TYPESCRIPT: &str = "node_modules/openapi-typescript/bin/cli.js";
+pub(crate) const TYPESCRIPT: &str = "node_modules/typescript/bin/tsc";
 const BIOME: &str = "node_modules/@biomejs/biome/bin/biome";
 /// The picture in the README.
 const PICTURE: &str = "docs/console.png";
 
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     match arguments {
-        [] => node(&[&[BIOME, "check", "--write"], &[TYPESCRIPT], &["build.mjs"]]),
+        [] => {
+            generate_types()?;
+            node(&[&[BIOME, "check", "--write"], &[TYPESCRIPT], &["build.mjs"]])
+        }
         [flag] if flag == "--check" => check(),
         [flag] if flag == "--journeys" => {
             let pictures = journeys(&crate::binary()?)?;
@@ -34,7 +39,16 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
 
 /// Fails on a finding of the linter or of the compiler, and if a built file is stale.
 pub(crate) fn check() -> Result<()> {
+    generate_types()?;
     node(&[&[BIOME, "ci", "--error-on-warnings"], &[TYPESCRIPT], &["build.mjs", "--check"]])
+}
+
+/// Writes the types of the API's messages. They are not committed, so they cannot be stale.
+fn generate_types() -> Result<()> {
+    let mut command = node_command()?;
+    command.arg(OPENAPI_TYPESCRIPT).arg(fs::canonicalize(OPENAPI)?);
+    // Without the last flag, a member that has a default counts as always present.
+    shell::run(command.args(["--output", "openapi.d.ts", "--default-non-nullable=false"]))
 }
 
 /// Whether Chromium is on the path, or `CHROMIUM` names a browser.
@@ -64,7 +78,7 @@ fn node(runs: &[&[&str]]) -> Result<()> {
 }
 
 /// Node in the page's folder, with the tests' Python on the path. That folder also has Node, if the machine has none.
-fn node_command() -> Result<Command> {
+pub(crate) fn node_command() -> Result<Command> {
     let packages = tools::console(WEB)?;
     let link = Path::new(WEB).join("node_modules");
     if !link.exists() {

@@ -4,6 +4,7 @@
 //! installed only when a program is missing and only by root. Another user is told the one command to run, and the tests
 //! that need those programs are skipped. A tool that is there already costs a file comparison.
 
+pub(crate) mod generators;
 mod maven;
 
 use crate::shell;
@@ -60,7 +61,7 @@ pub(crate) fn install() -> Result<()> {
 }
 
 fn go_programs() -> Result<()> {
-    nats()?;
+    go_install("nats", NATS)?;
     go_program("dapr-state", "tests/apps/go", "state", GO_UNOPTIMISED)?;
     go_program("usual-client", "tests/apps/go", "usual", GO_UNOPTIMISED)?;
     go_program("dapr-workflow", "tests/apps/go/client", "workflow", GO_UNOPTIMISED)?;
@@ -198,20 +199,24 @@ fn has_venv() -> bool {
     shell::output(&mut shell::command("python3", &["-c", "import venv, ensurepip"])).is_ok()
 }
 
-/// A Python environment that holds exactly the pinned packages.
 fn python() -> Result<()> {
-    let pins = fs::read_to_string(PYTHON_PINS)?;
-    if installed("python", &pins) {
+    python_environment("python", PYTHON_PINS)
+}
+
+/// A Python environment that holds exactly the packages in the file `requirements`.
+fn python_environment(tool: &str, requirements: &str) -> Result<()> {
+    let pins = fs::read_to_string(requirements)?;
+    if installed(tool, &pins) {
         return Ok(());
     }
-    let home = format!("{TOOLS}/python");
+    let home = format!("{TOOLS}/{tool}");
     shell::run(&mut shell::command("python3", &["-m", "venv", "--clear", &home]))?;
     shell::run(&mut shell::command(
         &format!("{home}/bin/python"),
-        &["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", PYTHON_PINS],
+        &["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", requirements],
     ))
-    .context("the Python client could not be installed from the package registry")?;
-    record("python", &pins)
+    .with_context(|| format!("{requirements} could not be installed from the package registry"))?;
+    record(tool, &pins)
 }
 
 /// The folder that holds `node` and `npm`, or nothing when they are on the path.
@@ -304,22 +309,20 @@ fn javascript(node: &Option<String>, name: &str, folder: &str) -> Result<()> {
     record(name, &pins)
 }
 
-/// The NATS server, built from source.
-fn nats() -> Result<()> {
-    if installed("nats", NATS) {
+/// A Go program, built from the source of `package`.
+fn go_install(tool: &str, package: &str) -> Result<()> {
+    if installed(tool, package) {
         return Ok(());
     }
     if !shell::exists("go") {
-        bail!(
-            "the tests need Go 1.25 or later to build the NATS server; see https://go.dev/doc/install"
-        );
+        bail!("the tests need Go 1.25 or later to build {tool}; see https://go.dev/doc/install");
     }
-    let home = format!("{TOOLS}/nats");
+    let home = format!("{TOOLS}/{tool}");
     fs::create_dir_all(&home)?;
-    let mut go = shell::command("go", &["install", NATS]);
+    let mut go = shell::command("go", &["install", package]);
     shell::run(go.env("GOBIN", fs::canonicalize(&home)?))
-        .context("the NATS server could not be built from the Go module proxy")?;
-    record("nats", NATS)
+        .with_context(|| format!("{tool} could not be built from the Go module proxy"))?;
+    record(tool, package)
 }
 
 /// The installer for packages of conda-forge, which is one of them itself.

@@ -2,7 +2,7 @@
 //! it can run alone: `cargo xtask test --long recovery seeds`.
 
 use super::{
-    platforms, rust_client, slow,
+    generators, platforms, rust_client, slow,
     tally::{self, Tally},
     with_binary,
 };
@@ -38,6 +38,11 @@ const PARTS: &[Part] = &[
     Part { name: "slow", about: "the slow tests of the crates", run: slow::run },
     Part { name: "links", about: "links in the documentation of the code", run: links },
     Part { name: "alerts", about: "the alert rules, in Prometheus's own tool", run: alert_rules },
+    Part {
+        name: "generators",
+        about: "four tools make complete clients of the OpenAPI document",
+        run: generators::run,
+    },
     Part {
         name: "figures",
         about: "memory, threads and flushes stay in their ranges",

@@ -20,6 +20,7 @@
 //!
 //! Tests are counted across all steps; the last line is the sum.
 
+mod generators;
 pub(crate) mod long;
 mod platforms;
 mod slow;

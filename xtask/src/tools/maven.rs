@@ -1,4 +1,4 @@
-//! Java libraries for the tests, from Maven Central: a Kafka broker, Cassandra, and Apache Avro.
+//! Java libraries for the tests, from Maven Central: a Kafka broker, Cassandra, Apache Avro, and openapi-generator.
 
 use super::{TOOLS, installed, record};
 use crate::shell;
@@ -38,4 +38,22 @@ pub(super) fn install(tool: &str, artifacts: &[[&str; 3]]) -> Result<()> {
     shell::run(shell::command("mvn", &arguments).current_dir(&home))
         .with_context(|| format!("{tool} could not be installed from Maven Central"))?;
     record(tool, &project)
+}
+
+/// Fetches a jar that contains its dependencies, given as `GROUP:NAME:VERSION`, to `.tools/TOOL/NAME.jar`.
+pub(super) fn install_jar(tool: &str, artifact: &str) -> Result<()> {
+    if installed(tool, artifact) {
+        return Ok(());
+    }
+    let home = format!("{TOOLS}/{tool}");
+    // Maven would keep the jar of another version, since it has the same name.
+    if fs::exists(&home)? {
+        fs::remove_dir_all(&home)?;
+    }
+    fs::create_dir_all(&home)?;
+    let mut maven = shell::command("mvn", &["--quiet", "--batch-mode", "dependency:copy"]);
+    maven.arg(format!("-Dartifact={artifact}"));
+    shell::run(maven.args(["-Dmdep.stripVersion=true", "-DoutputDirectory=."]).current_dir(&home))
+        .with_context(|| format!("{tool} could not be installed from Maven Central"))?;
+    record(tool, artifact)
 }

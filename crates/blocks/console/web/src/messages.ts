@@ -1,51 +1,23 @@
-// The answers of the API that several screens read. docs/reference/openapi.json describes their members.
+// The answers of the API that several screens read. `cargo xtask console` generates ../openapi.d.ts from
+// docs/reference/openapi.json.
+import type { components } from "../openapi";
 
-export type Role = "metrics" | "read" | "write";
+type Schemas = components["schemas"];
+
+export type Role = Schemas["Role"];
+export type Figures = Schemas["Figures"];
+export type Failure = Schemas["LastFailure"];
+export type Edge = Schemas["ShownEdge"];
+/** Any strings, since they may come from the URL. */
+export type EdgeName = Record<keyof Pick<Edge, "app" | "kind" | "target" | "operation">, string>;
+export type EdgeList = Schemas["EdgeList"];
+export type Problem = Schemas["ListedProblem"];
+export type ProblemList = Schemas["ProblemList"];
+export type Instance = Schemas["AppInstance"];
+export type Registry = Schemas["RegistryListing"];
+export type Metadata = Pick<Schemas["RuntimeMetadata"], "components" | "subscriptions">;
+/** Only the console's own port serves this, so the document does not have it. */
 export type Session = { name: string; role: Role; version: string; traceUrl: string | null };
-export type Figures = {
-  total: number;
-  failed: number;
-  degraded: number;
-  retries: number;
-  rate: number;
-  p50Ms: number | null;
-  p99Ms: number | null;
-};
-export type Failure = { time: string; cause: string; traceId: string };
-export type EdgeName = { app: string; kind: string; target: string; operation: string };
-export type Edge = EdgeName & { figures: Figures; lastFailure: Failure | null };
-export type EdgeList = {
-  isRecording: boolean;
-  edges: Edge[];
-  apps: { app: string; figures: Figures; rates: number[] }[];
-};
-export type Problem = {
-  kind: string;
-  severity: string;
-  app: string;
-  what: string;
-  since: string | null;
-  cause: string;
-  next: string;
-  about: Record<string, string>;
-};
-export type ProblemList = { problems: Problem[]; more: number };
-export type Instance = {
-  appId: string;
-  namespace: string;
-  health: string;
-  process: string;
-  pid: number;
-  since: string;
-  runtimeVersion: string;
-  version?: string;
-  zone?: string;
-};
-export type Registry = { instances: Instance[]; hosts?: { host: string; silentMs: number }[] };
-export type Metadata = {
-  components?: { name: string; type: string; capabilities?: string[] }[];
-  subscriptions?: { pubsubname: string; topic: string; deadLetterTopic: string }[];
-};
 
 /** The name of an instance's app, as counts and problems spell it. */
 export const appOf = (it: Instance) =>

@@ -1,5 +1,7 @@
 //! The OpenAPI 3.1 document, generated from the typed routes of all blocks.
 
+mod generators;
+
 use super::{
     Exchange, Operation, Request,
     answer::{Answer, Json},
@@ -69,7 +71,7 @@ pub fn of(blocks: &Blocks) -> Value {
             .for_each(|route| (route.document)(route, &mut document));
     }
     let token = |name| json!({ "type": "apiKey", "in": "header", "name": name });
-    json!({
+    let mut whole = json!({
         "openapi": "3.1.0",
         "info": { "title": "Outrigger", "version": env!("CARGO_PKG_VERSION"), "description": INTRODUCTION },
         "servers": [{ "url": "http://localhost:3500" }],
@@ -80,7 +82,9 @@ pub fn of(blocks: &Blocks) -> Value {
             "responses": shared,
             "securitySchemes": { "apiToken": token(names::API_TOKEN), "adminToken": token(names::ADMIN_TOKEN) },
         },
-    })
+    });
+    generators::adapt(&mut whole);
+    whole
 }
 
 /// Says which codes of a block have the status 500.
