@@ -61,7 +61,7 @@ pub fn serve_browsers(
                     }
                 };
                 let made = connection(&builder(&world, LIMITS), &world, stream, answer);
-                serve_until_end(made, &*world, &shutdown).await;
+                serve_until_end(Box::pin(made), &*world, &shutdown).await;
             }
         };
         server

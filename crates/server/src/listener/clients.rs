@@ -92,6 +92,7 @@ fn serving(
     world: Arc<dyn World>,
     shutdown: Arc<ShutdownSignal>,
 ) -> BoxFuture<'static, ()> {
+    let connection = Box::pin(connection);
     Box::pin(async move { serve_until_end(connection, &*world, &shutdown).await })
 }
 
@@ -145,13 +146,14 @@ pub fn serve_clients(
         .initial_stream_window_size(WINDOWS.0)
         .initial_connection_window_size(WINDOWS.1)
         .max_send_buf_size(STREAM_UNSENT_BYTES);
+    let builder = Arc::new(builder);
     Box::pin(async move {
         let serve = |socket, permit| {
             let (world, shutdown, requests, builder) = (
                 Arc::clone(&world),
                 Arc::clone(&server.shutdown),
                 Arc::clone(&requests),
-                builder.clone(),
+                Arc::clone(&builder),
             );
             let (open, cut) = (server.open.clone(), shutdown.cut.clone());
             async move {

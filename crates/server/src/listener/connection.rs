@@ -149,11 +149,15 @@ where
 }
 
 /// Serves a connection until it ends, and shuts it down gracefully when `shutdown` says so.
-pub(super) async fn serve_until_end<C>(connection: C, world: &dyn World, shutdown: &ShutdownSignal)
-where
+///
+/// The connection is boxed, since each future that it passed through by value would keep room for it.
+pub(super) async fn serve_until_end<C>(
+    mut connection: Pin<Box<C>>,
+    world: &dyn World,
+    shutdown: &ShutdownSignal,
+) where
     C: GracefulConnection<Error: fmt::Display>,
 {
-    let mut connection = pin!(connection);
     let (mut drain, mut cut) = (pin!(shutdown.drain.cancelled()), pin!(shutdown.cut.cancelled()));
     let (mut is_registered, mut is_draining) = (false, false);
     let (waker, mut streams) = (DeferredWaker::default(), Streams::new(world));

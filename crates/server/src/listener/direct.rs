@@ -72,7 +72,7 @@ pub fn serve_direct(
                     tokio::select! {
                         biased;
                         why = refused => tracing::debug!("a direct connection is closed: {why}"),
-                        () = serve_until_end(made, &*world, &shutdown) => {}
+                        () = serve_until_end(Box::pin(made), &*world, &shutdown) => {}
                     }
                 }
             }

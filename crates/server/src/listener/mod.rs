@@ -207,7 +207,8 @@ impl Server {
     ) {
         let permits = Arc::clone(&self.permits);
         let serve = |socket, permit| {
-            let (made, shutdown) = (connect(socket), Arc::clone(&self.shutdown));
+            let made = Box::pin(connect(socket));
+            let shutdown = Arc::clone(&self.shutdown);
             let world = Arc::clone(&self.world);
             async move {
                 let _permit = permit;

@@ -50,12 +50,13 @@ pub fn serve_peers(
     let answer = move |request: Request<Incoming>| {
         let (relay, upgrades, world) =
             (Arc::clone(&relay), Arc::clone(&upgrades), Arc::clone(&handler_world));
-        async move {
+        // Boxed: hyper keeps the room for this future for as long as the connection is open.
+        Box::pin(async move {
             match Relay::is_peer_request(request.headers()) {
                 true => announcing_close(request, |request| relay.answer(request)).await,
                 false => upgrade(&upgrades, &*world, request),
             }
-        }
+        })
     };
     let connect = move |socket| {
         let requests = Arc::<RequestCount>::default();
