@@ -451,6 +451,12 @@ impl<'a> Topic<'a> {
         checked.map_err(|error| self.not_published(&error))
     }
 
+    /// Whether the topic is stored in `space`.
+    #[must_use]
+    pub fn is_in(&self, space: &Space) -> bool {
+        matches!(&self.component.broker, AnyBroker::Embedded(broker) if broker.is_in(space))
+    }
+
     /// The writes with which a commit in `space` publishes `messages`: directly to the topic if it is in the same space,
     /// and through `relay` otherwise.
     pub fn plan<'f>(

@@ -63,7 +63,8 @@ routes! {
         answer: AtRevision<BulkValues>,
         handler: get_many,
     }
-    /// Sets and deletes keys atomically. The header `If-Fence` names a lock that must still be held. The response has the
+    /// Sets and deletes keys atomically. The operation `publish` adds an event to the commit: its key is the topic, and its metadata
+    /// `pubsubName` the broker. The header `If-Fence` names a lock that must still be held. The response has the
     /// header `outrigger-revision`, and `outrigger-already-done` if the inbox has seen the transaction before.
     ExecuteStateTransaction: App WRITE V1 "state/{store}/transaction" {
         headers: ["If-Fence", "Idempotency-Key"],
@@ -217,6 +218,20 @@ fn of_steps<'a>(
 ) -> Result<Transaction<'a>, Fault> {
     let mut changes = Transaction::new(store);
     for step in steps {
+        if step.operation.as_deref() == Some("publish") {
+            let item = step.request.unwrap_or_default();
+            let data = item
+                .value
+                .map_or(Bytes::from_static(b"null"), |it| body.slice_ref(it.get().as_bytes()));
+            let Metadata(own) = item.metadata.unwrap_or_default();
+            store.note_fences(&own)?;
+            changes.publish(
+                &item.key.unwrap_or_default(),
+                data,
+                super::metadata::merged(own, metadata),
+            )?;
+            continue;
+        }
         let is_upsert = operation::is_upsert(step.operation.as_deref().unwrap_or_default())?;
         let (item, body) = (step.request.unwrap_or_default(), is_upsert.then_some(body));
         let own = store.outbox().and(item.metadata.as_ref()).map(|own| own.0.clone());

@@ -1,6 +1,8 @@
-//! Transactional outbox: the values that a state transaction sets are published as events, atomically with its commit.
+//! Transactional outbox: the values that a state transaction sets, and its `publish` operations, become events atomically with its
+//! commit.
 
 use super::{
+    codes,
     fences::is_fence_name,
     metadata::flag,
     operation::{StateStore, TRANSACT},
@@ -59,7 +61,12 @@ pub(super) struct Transaction<'a> {
     events: Vec<OutboxEvent>,
     /// The events to publish in place of the values that are set, by key.
     projections: BTreeMap<String, OutboxEvent>,
+    /// The events of `publish` operations.
+    published: BTreeMap<Destination, Vec<OutboxEvent>>,
 }
+
+/// A broker and one of its topics.
+type Destination = (String, String);
 
 /// The event of one operation.
 struct OutboxEvent {
@@ -77,6 +84,7 @@ impl<'a> Transaction<'a> {
             also: Vec::new(),
             events: Vec::new(),
             projections: BTreeMap::new(),
+            published: BTreeMap::new(),
         }
     }
 
@@ -89,25 +97,95 @@ impl<'a> Transaction<'a> {
         if let (Change::Set(set), Some(_)) = (&change, self.store.outbox()) {
             let metadata = metadata();
             let is_projection = flag(&metadata, names::OUTBOX_PROJECTION)?;
+            let is_skipped = flag(&metadata, SKIP)?;
             let event = OutboxEvent::of(set, metadata);
             if is_projection {
                 self.projections.insert(event.key.clone(), event);
                 return Ok(());
             }
-            self.events.push(event);
+            if !is_skipped {
+                self.events.push(event);
+            }
         }
         self.changes.push(change);
         Ok(())
     }
 
-    /// Applies the changes and publishes their events, atomically.
+    /// Adds an event that belongs to no key. `data` is JSON.
+    pub(super) fn publish(
+        &mut self,
+        topic: &str,
+        data: Bytes,
+        mut metadata: Metadata,
+    ) -> Result<(), Fault> {
+        if self.store.writes_back() {
+            return Err(Fault::new(
+                &codes::STATE_UNSUPPORTED,
+                "a cache that writes back has no transactions",
+            ));
+        }
+        let outbox = self.store.outbox();
+        let pubsub = metadata.remove(PUBSUB_NAME).or_else(|| outbox.map(|it| it.pubsub.clone()));
+        let Some(pubsub) = pubsub.filter(|pubsub| !pubsub.is_empty() && !topic.is_empty()) else {
+            return Err(malformed(
+                "a publish operation needs the topic as its key, and the metadata pubsubName",
+            ));
+        };
+        let is_of_outbox = outbox.is_some_and(|it| it.pubsub == pubsub && it.topic == topic);
+        let found = Topic::find(self.store.host(), &pubsub, topic)?;
+        if !is_of_outbox && !self.store.space().is_some_and(|space| found.is_in(space)) {
+            let store = &self.store.component.name;
+            let message = format!(
+                "{store} and {pubsub} are not both in the embedded store, so a transaction can publish only to the topic of an outbox: \
+                 give {store} the entries outboxPublishPubsub: {pubsub} and outboxPublishTopic: {topic}"
+            );
+            return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
+        }
+        let event = OutboxEvent {
+            key: String::new(),
+            data,
+            content_type: Some(names::JSON.to_owned()),
+            metadata,
+        };
+        if is_of_outbox {
+            self.events.push(event);
+        } else {
+            self.published.entry((pubsub, topic.to_owned())).or_default().push(event);
+        }
+        Ok(())
+    }
+
+    /// Applies the changes and publishes all events, atomically.
     pub(super) async fn commit(
+        mut self,
+        fences: Vec<Fence>,
+        trace: &Trace,
+        deadline: Deadline,
+    ) -> Result<(), Fault> {
+        let store = self.store;
+        let started = store.host().world.mono();
+        let mut planned = Vec::new();
+        for ((pubsub, topic), events) in std::mem::take(&mut self.published) {
+            let topic = Topic::find(store.host(), &pubsub, &topic)?;
+            let (messages, types) =
+                messages(store, &topic, events, &BTreeMap::new(), trace).await?;
+            self.also.extend(topic.plan(messages, store.space(), None).await?);
+            planned.push((topic, types));
+        }
+        let result = self.commit_with_outbox(fences, trace, deadline).await;
+        for (topic, types) in planned {
+            topic.planned(&types, trace, started, &result);
+        }
+        result
+    }
+
+    async fn commit_with_outbox(
         self,
         fences: Vec<Fence>,
         trace: &Trace,
         deadline: Deadline,
     ) -> Result<(), Fault> {
-        let Self { store, changes, mut also, events, projections } = self;
+        let Self { store, changes, mut also, events, projections, .. } = self;
         let is_set = |key: &String| events.iter().any(|event| event.key == *key);
         if let Some(key) = projections.keys().find(|key| !is_set(key)) {
             let key = store.logical_key(key);
@@ -121,14 +199,7 @@ impl<'a> Transaction<'a> {
             return store.apply_with(TRANSACT, changes, fences, also, deadline).await;
         };
         let topic = Topic::find(store.host(), &outbox.pubsub, &outbox.topic)?;
-        let id = || format!("{ID_PREFIX}{}", fresh_id(&*store.host().world));
-        let (mut events, additions): (Vec<_>, Vec<_>) =
-            events.into_iter().map(|event| event.message(&projections, id())).unzip();
-        number_equal_ids(&mut events);
-        let types = EventTypes::of(&events);
-        let mut messages = topic.messages(events, trace).await?;
-        messages.iter_mut().zip(additions).for_each(|(message, added)| added.apply(message));
-        topic.check(&messages).await?;
+        let (messages, types) = messages(store, &topic, events, &projections, trace).await?;
         let started = store.host().world.mono();
         let result = match (store.space(), &outbox.publisher) {
             (None, Some(publisher)) => {
@@ -144,6 +215,25 @@ impl<'a> Transaction<'a> {
         topic.planned(&types, trace, started, &result);
         result
     }
+}
+
+/// The checked messages of `events`, and their types for the metrics.
+async fn messages(
+    store: &StateStore<'_>,
+    topic: &Topic<'_>,
+    events: Vec<OutboxEvent>,
+    projections: &BTreeMap<String, OutboxEvent>,
+    trace: &Trace,
+) -> Result<(Vec<NewMessage>, EventTypes), Fault> {
+    let id = || format!("{ID_PREFIX}{}", fresh_id(&*store.host().world));
+    let (mut events, additions): (Vec<_>, Vec<_>) =
+        events.into_iter().map(|event| event.message(projections, id())).unzip();
+    number_equal_ids(&mut events);
+    let types = EventTypes::of(&events);
+    let mut messages = topic.messages(events, trace).await?;
+    messages.iter_mut().zip(additions).for_each(|(message, added)| added.apply(message));
+    topic.check(&messages).await?;
+    Ok((messages, types))
 }
 
 impl OutboxEvent {
@@ -231,6 +321,10 @@ impl Additions {
     }
 }
 
+/// With this metadata, an upsert is no event.
+const SKIP: &str = "outbox.skip";
+/// The metadata that names the broker of a `publish` operation.
+const PUBSUB_NAME: &str = "pubsubName";
 /// The metadata that sets the id of an event.
 const ID: &str = "cloudevent.id";
 /// The start of the id of an event, unless [`ID`] is given.
@@ -238,7 +332,8 @@ const ID_PREFIX: &str = "outbox-";
 /// Attributes that metadata of the same name does not replace.
 const OWN_ATTRIBUTES: [&str; 3] = ["id", "data", "data_base64"];
 /// Metadata of an operation that is not passed on to its event.
-const STATE_METADATA: [&str; 8] = [
+const STATE_METADATA: [&str; 9] = [
+    SKIP,
     names::ON_PENDING,
     names::OWN_SAGA,
     names::TTL_IN_SECONDS,
