@@ -47,6 +47,7 @@ mod sites;
 mod sockets;
 mod storage;
 mod streams;
+mod testkit;
 mod torture;
 mod whole;
 mod wire_fuzz;

@@ -32,6 +32,8 @@ use std::{
 pub struct External {
     name: String,
     base: Base,
+    /// Whether connections have TLS. Those to a stub do not, whatever the URL says.
+    is_secure: bool,
     tls: Option<Arc<ClientTls>>,
     connections: PoolSettings,
     world: Arc<dyn World>,
@@ -85,6 +87,9 @@ impl External {
         limits: ConnectionLimits,
         (settings, dns, world): (&OutboundSettings, &DnsClient, &Arc<dyn World>),
     ) -> Arc<Self> {
+        let stub = world.sandbox().and_then(|sandbox| sandbox.stub_address(base.host()));
+        let stub = stub.map(|at| [Endpoint::host(&at.ip().to_string(), at.port())]);
+        let location = stub.as_ref().map_or(location, |stub| ServiceLocation::Endpoints(stub));
         let idle_for = limits.idle_for.unwrap_or(settings.idle_for);
         let defaults = PoolSettings::external(settings.connect_timeout, idle_for);
         let connections = PoolSettings {
@@ -104,6 +109,7 @@ impl External {
         let external = Self {
             name: name.to_owned(),
             base: base.clone(),
+            is_secure: base.https() && stub.is_none(),
             tls: tls.cloned(),
             connections,
             world: Arc::clone(world),
@@ -237,7 +243,7 @@ impl External {
     }
 
     fn channel(&self, endpoint_host: &EndpointHost, home: Option<SocketAddr>) -> Arc<AppChannel> {
-        let (protocol, security) = if self.base.https() {
+        let (protocol, security) = if self.is_secure {
             (Protocol::Negotiated, Security::Checked(self.tls.clone()))
         } else {
             (Protocol::Http1, Security::Plain)

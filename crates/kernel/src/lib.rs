@@ -20,6 +20,7 @@ pub mod markers;
 mod multiplexing;
 mod problem;
 mod retimed;
+pub mod sandbox;
 mod time;
 #[cfg(feature = "tokio")]
 mod tokio_world;

@@ -1,6 +1,6 @@
 //! [`Retimed`]: a world whose wall clock has another source.
 
-use crate::{BoxFuture, Mono, TaskHandle, Wall, World, logical::SharedClock};
+use crate::{BoxFuture, Mono, TaskHandle, Wall, World, logical::SharedClock, sandbox::Sandbox};
 use std::{fmt, sync::Arc, time::Duration};
 
 /// Where a [`Retimed`] world gets its wall time.
@@ -79,6 +79,10 @@ impl<S: TimeSource> World for Retimed<S> {
 
     fn relieve(&self) {
         self.host.relieve();
+    }
+
+    fn sandbox(&self) -> Option<&dyn Sandbox> {
+        self.host.sandbox()
     }
 }
 

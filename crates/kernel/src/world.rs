@@ -3,7 +3,7 @@
 //! The real world is `TokioWorld` (feature `tokio`), the simulated one is in `outrigger-sim`. Code that holds a
 //! `World` runs unchanged in both, which is what makes a failing run repeatable.
 
-use crate::{Mono, Wall, logical::SharedClock};
+use crate::{Mono, Wall, logical::SharedClock, sandbox::Sandbox};
 use std::{fmt, future::Future, pin::Pin, time::Duration};
 
 /// A future with its type erased, as object-safe traits need it.
@@ -53,6 +53,11 @@ pub trait World: Send + Sync + 'static {
     /// Called from another thread when a worker thread is blocked by a slow disk: ensures that the remaining worker
     /// threads serve all other tasks. Does nothing in worlds without worker threads.
     fn relieve(&self) {}
+
+    /// `Some` only in a test runtime.
+    fn sandbox(&self) -> Option<&dyn Sandbox> {
+        None
+    }
 }
 
 /// A running background task. Dropping the handle detaches the task; [`TaskHandle::abort`] cancels it.

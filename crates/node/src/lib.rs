@@ -43,6 +43,7 @@ pub mod topic_tail;
 pub use blocks::BLOCKS;
 pub use components::gateway::route_table;
 pub use components::ineffective::warnings as ineffective;
+pub use components::sandbox::BINDING_DOMAIN;
 pub(crate) use engines::Engines;
 pub use engines::{FolderRole, follow, share, share_database, space_of};
 pub use listeners::Ports;
@@ -211,6 +212,14 @@ impl Node {
     /// The settings of the node.
     pub fn settings(&self) -> &NodeSettings {
         &self.settings
+    }
+
+    /// The embedded store.
+    ///
+    /// # Errors
+    /// When it cannot be opened.
+    pub fn store(&self) -> Result<outrigger_keyspace::Space, Failure> {
+        self.engines.space(components::backend::Backend::Engine)
     }
 
     fn middleware_context(&self) -> MiddlewareContext {
@@ -695,10 +704,14 @@ impl Node {
 
     /// The sink for the spans of an app with this configuration.
     fn telemetry(&self, tracing: &Tracing) -> Result<Arc<dyn TelemetrySink>, Failure> {
-        let targets = telemetry::targets(&self.environment, tracing).unwrap_or_else(|message| {
-            self.notice([Notice::plain(message)]);
-            Vec::new()
-        });
+        let mut targets =
+            telemetry::targets(&self.environment, tracing).unwrap_or_else(|message| {
+                self.notice([Notice::plain(message)]);
+                Vec::new()
+            });
+        if self.world.sandbox().is_some() {
+            targets.clear();
+        }
         self.exporters.sink_for(targets, &self.world, self.invoker.outbound())
     }
 
@@ -711,7 +724,8 @@ impl Node {
         let chosen = configurations.into_iter().find(named).unwrap_or_default();
         let mut present =
             self.name_resolution_in_use.lock().unwrap_or_else(PoisonError::into_inner);
-        if *present == chosen.name_resolution {
+        // A test runtime must not find the apps of other hosts.
+        if *present == chosen.name_resolution || self.world.sandbox().is_some() {
             return Ok(());
         }
         let read = resolution::Resolution::read(&chosen, &self.world)?;

@@ -285,6 +285,11 @@ impl Sidecar {
         drop(self.world.spawn("app attached", Box::pin(start)));
     }
 
+    /// Whether the app is [attached](Sidecar::attach).
+    pub fn is_attached(&self) -> bool {
+        self.state().attached
+    }
+
     /// The store, if it is on hold. The app can then be called, but the runtime brings it no work.
     fn held_store(&self) -> Option<&Space> {
         self.store.as_ref().filter(|it| it.hold() == Hold::Held)

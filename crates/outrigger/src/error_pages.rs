@@ -261,6 +261,18 @@ const OURS: &[Code] = &[
         "Correct the document at the line named. docs/operate/kubernetes.md lists the annotations.",
     ),
     page(
+        "OUTR-0046",
+        "an app of a test did not get ready",
+        "It ended, it did not listen in time, or one of its ports is taken. An app without a port counts as ready when it has called the runtime.",
+        "Read the app's output above the error. Keep the app in the foreground, raise --timeout, or replace it with --stub.",
+    ),
+    page(
+        "OUTR-0047",
+        "a simulation could not run",
+        "The apps did not start, the scenario or the check failed without any fault, or the simulation was interrupted.",
+        "Make the scenario and the check pass against `outrigger test-runtime` first. docs/concepts/simulate.md describes both.",
+    ),
+    page(
         "OUTR-0070",
         "a bug",
         "Something happened that should be impossible.",

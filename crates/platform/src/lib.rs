@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | processes and their ports | `/proc` | `ps` and `lsof` |
 //! | a child ends when its parent is killed | `PR_SET_PDEATHSIG` | a shell that waits for a pipe to close |
+//! | finding a descendant that has left its process group | `PR_SET_CHILD_SUBREAPER` | nothing |
 //! | a Unix socket in a deep folder | `/proc/self/fd` | a symbolic link in `/tmp` |
 //! | noticing that a file was removed | inotify | nothing: the caller polls |
 //! | a port that another program has on all addresses | `bind` fails | a connection is tried first |
@@ -39,11 +40,11 @@ use std::fmt;
 pub use disk_room::DiskRoom;
 pub use socket_folder::SocketFolder;
 pub use system::{
-    children::{ChildTie, own_program, prepare_child},
+    children::{ChildTie, adopt_orphans, own_program, prepare_child},
     files::{Removals, file_watches_max},
     processes::{
-        arguments, holder, is_running, name, ports_are_visible, started, summary, tree_ports,
-        zombie_children,
+        arguments, holder, is_running, name, own_children, ports_are_visible, started, summary,
+        tree_ports, zombie_children,
     },
     sockets::{
         FULL_BACKLOG_REFUSES, ensure_port_is_unshared, is_full_queue, limit_unacknowledged_time,

@@ -5,7 +5,7 @@
 //! holds for a call that an open circuit breaker keeps from the app.
 
 use crate::Pauses;
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, World, sandbox::InFlight};
 use outrigger_resilience::{Class, GaveUp, Open, Policy, PolicyState};
 use std::{fmt, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -59,6 +59,7 @@ impl Caller<'_> {
         mut attempt: impl FnMut(Deadline) -> F,
     ) -> Result<T, NoAnswer> {
         let Self { world, policy, state, leaving } = self;
+        let _in_flight = InFlight::new(world, "a call of an app, or its retry policy");
         let class = |sent: &Result<T, Away>| match sent {
             Ok(answer) if !leaving.is_cancelled() => class(answer),
             _ => Class::Ignored,

@@ -5,7 +5,7 @@
 
 use crate::{Limit, Row, Scan, until_done};
 use bytes::Bytes;
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, sandbox::sleep_until_due};
 use outrigger_keyspace::{
     Direction, KeyRange, KeyReader, KeyTuple, Level, Record, Snapshot, Space, StoreFault, Table,
     Watch,
@@ -116,14 +116,16 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
                 self.cursor = None;
                 continue;
             }
-            let Some(wait) = found.wait.into_iter().chain(starts_over).min() else {
-                self.changes.changed().await;
-                continue;
+            let at_most = starts_over.unwrap_or(SLEEP_MAX);
+            let timer = match (found.wait, starts_over) {
+                (Some(wait), _) => sleep_until_due(&**world, wait, at_most),
+                (None, Some(_)) => world.sleep(at_most),
+                (None, None) => Box::pin(std::future::pending()),
             };
             tokio::select! {
                 biased;
                 _ = self.changes.changed() => {}
-                () = world.sleep(wait.min(SLEEP_MAX)) => {}
+                () = timer => {}
             }
         }
     }

@@ -68,6 +68,11 @@ const PARTS: &[Part] = &[
         about: "100 seeds of orders through the whole product, and planted bugs",
         run: whole,
     },
+    Part {
+        name: "mistakes",
+        about: "`simulate` on twelve apps with a mistake, and on their corrections",
+        run: mistakes,
+    },
     Part { name: "seeds", about: "1,000 seeds of each simulation", run: seeds },
 ];
 
@@ -182,10 +187,19 @@ fn release() -> Result<Tally> {
 }
 
 fn whole() -> Result<Tally> {
+    ignored_tests("whole::")
+}
+
+fn mistakes() -> Result<Tally> {
+    ignored_tests("testkit::")
+}
+
+/// Runs the ignored tests of a module of `it` on the release build.
+fn ignored_tests(module: &str) -> Result<Tally> {
     let (binary, programs) = release_and_tests()?;
     let program = programs.iter().find(|program| program.name == "it");
     let mut command = with_binary(program.context("no test program `it`")?, &binary)?;
-    tally::run(command.args(["--ignored", "--test-threads=1", "whole::"]))
+    tally::run(command.args(["--ignored", "--test-threads=1", module]))
 }
 
 fn failover() -> Result<Tally> {

@@ -17,7 +17,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_kernel::{Deadline, Wall, sandbox::sleep_until_due, within};
 use outrigger_keyspace::{KeyRange, Level, StoreFault, TransactError, Tx, Write};
 use outrigger_work::{Row, Scan, Slot, planted::Bug, until_done};
 use std::{
@@ -251,7 +251,10 @@ impl ActorType {
         };
         let expired = async {
             match row.value.until_ms {
-                Some(until) => self.world().sleep(Wall(until).since(space.now())).await,
+                Some(until) => {
+                    sleep_until_due(self.world(), Wall(until).since(space.now()), Duration::MAX)
+                        .await
+                }
                 None => pending().await,
             }
         };

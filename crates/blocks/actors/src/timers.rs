@@ -8,7 +8,7 @@ use crate::{
     turn::Wait,
 };
 use outrigger_jobs::CallFailure;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, sandbox::sleep_until_due};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +42,11 @@ impl ActorType {
         self.shared.spawn("actor timer", async move {
             while let Some(due) = timer.job.as_ref().map(|job| Wall(job.next_ms)) {
                 let wait = due.since(this.world().wall());
-                if stop.run_until_cancelled(this.world().sleep(wait)).await.is_none() {
+                if stop
+                    .run_until_cancelled(sleep_until_due(this.world(), wait, wait))
+                    .await
+                    .is_none()
+                {
                     break;
                 } else if due <= this.world().wall() {
                     timer.job = Box::pin(this.fire_timer(&id, &timer, (&tenure, &stop))).await;

@@ -15,7 +15,7 @@ use crate::{
     tables::{LATER, Later, Message, OUTGOING, TopicKeys, outgoing_of_key},
 };
 use futures_util::future::try_join_all;
-use outrigger_kernel::{Deadline, Wall, logical, within};
+use outrigger_kernel::{Deadline, Wall, logical, sandbox::sleep_until_due, within};
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Record, Space, Stamp, StoreFault, TransactError, Tx, Write,
 };
@@ -242,7 +242,7 @@ impl Delayed {
             tokio::select! {
                 biased;
                 _ = changes.changed() => {}
-                () = world.sleep(wait.min(SLEEP_MAX)), if is_any && due != NEVER => {}
+                () = sleep_until_due(&**world, wait, SLEEP_MAX), if is_any && due != NEVER => {}
             }
         }
     }

@@ -81,6 +81,7 @@ pub mod envelope;
 mod error;
 mod external;
 mod groups;
+mod history;
 mod identity;
 mod kept;
 mod lanes;
@@ -118,6 +119,7 @@ pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
 pub use external::{
     AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received, Redelivery, Streak,
 };
+pub use history::StoredMessage;
 pub use identity::EventIdentity;
 pub use kept::Handling;
 pub use member::{Connection, Peers, serve_member};

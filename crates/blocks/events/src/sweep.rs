@@ -42,6 +42,10 @@ const PAUSE_FACTOR: u32 = 9;
 /// Runs the sweeper until it is stopped.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let world = Arc::clone(shared.space.world());
+    if world.sandbox().is_some() {
+        // A test asks for the events that were published, also after they have been handled.
+        return;
+    }
     let settings = &shared.settings;
     let round = (settings.retention / 10).clamp(ROUND_MIN, ROUND);
     // The first round comes soon after the start, to finish deletions that a crash interrupted.

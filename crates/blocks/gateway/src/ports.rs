@@ -44,6 +44,8 @@ impl Component for Gateway {}
 struct Port {
     /// Taken when it begins to be served.
     listener: Mutex<Option<TcpListener>>,
+    /// The port that the system has chosen, if the address leaves that to it.
+    number: u16,
     stop: CancellationToken,
 }
 
@@ -59,6 +61,7 @@ fn bind(address: SocketAddr) -> std::io::Result<Arc<Port>> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     Ok(Arc::new(Port {
+        number: socket.local_addr()?.port(),
         listener: Mutex::new(Some(socket.listen(4_096)?)),
         stop: CancellationToken::new(),
     }))
@@ -110,6 +113,12 @@ impl Gateway {
     #[must_use]
     pub fn among(components: &Components) -> Option<&Arc<Self>> {
         components.of().values().next()
+    }
+
+    /// The first of the ports at which it listens.
+    #[must_use]
+    pub fn first_port(&self) -> Option<u16> {
+        self.ports.values().next().map(|port| port.number)
     }
 
     /// Its table.

@@ -200,7 +200,8 @@ impl Sessions {
         let world = &**self.space.world();
         let began = world.mono();
         let until = || {
-            let (now, store) = (world.mono(), self.space.now());
+            let now = world.mono();
+            let store = self.lease_time();
             let last = self.leases.with(session, |lease| {
                 // Also limited by the store's clock, which ends the session for other processes.
                 let until = lease.until().min(now.plus(lease.expires_at.since(store)));

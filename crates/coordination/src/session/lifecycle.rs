@@ -110,7 +110,7 @@ impl Sessions {
         };
         let sent_at = self.space.world().mono();
         let (expires_at, token) = transact(&self.space, deadline, body).await?;
-        self.leases.write(&id, ttl, sent_at, Alive { token, expires_at });
+        self.leases.write(&id, ttl, sent_at, self.for_lease(Alive { token, expires_at }));
         Ok(Session { id, token, expires_at })
     }
 
@@ -153,7 +153,9 @@ impl Sessions {
                     chunk.iter().zip(transact(&self.relaxed, deadline, body).await?.0)
                 {
                     match alive {
-                        Some((ttl, alive)) => self.leases.write(id, ttl, sent_at, alive),
+                        Some((ttl, alive)) => {
+                            self.leases.write(id, ttl, sent_at, self.for_lease(alive))
+                        }
                         None => drop(self.leases.with(id, |lease| lease.renewed(sent_at, None))),
                     }
                     renewed.push(alive.map(|(_, alive)| alive));

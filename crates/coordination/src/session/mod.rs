@@ -11,6 +11,7 @@
 //! | `lifecycle.rs` | [`Sessions::open`], [`Sessions::renew`], [`Sessions::close`], [`Sessions::read`], ... |
 //! | `lease.rs` | how long a session may be relied on, also in a process that suspects itself |
 //! | `renewal.rs` | [`SessionRenewer`]: renews the sessions of a process, and tells their owners in time when one is lost |
+//! | `skipping.rs` | sessions while a test moves the clock |
 //! | `tables.rs` | keys and stored records |
 //!
 //! **How to bind a record to a session.** Write the session's id into the record. A transaction that uses the record
@@ -32,6 +33,7 @@ mod error;
 mod lease;
 mod lifecycle;
 mod renewal;
+mod skipping;
 mod tables;
 #[cfg(test)]
 mod tests;

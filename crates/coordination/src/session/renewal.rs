@@ -184,7 +184,8 @@ impl RenewedSession {
     #[must_use]
     pub fn is_alive(&self) -> bool {
         let sessions = &self.renewer.sessions;
-        let (mono, store) = (self.renewer.world().mono(), sessions.space().now());
+        let mono = self.renewer.world().mono();
+        let store = sessions.lease_time();
         sessions.leases.with(self.id(), |lease| lease.holds(mono, store)).unwrap_or(false)
     }
 

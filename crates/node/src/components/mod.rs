@@ -12,6 +12,7 @@ pub(crate) mod gateway;
 pub(super) mod ineffective;
 pub(crate) mod pipelines;
 mod references;
+pub(crate) mod sandbox;
 pub(super) mod served_externally;
 
 use crate::{
@@ -87,7 +88,9 @@ pub(super) async fn build(
     });
     let policies =
         Policies::new(resiliencies.collect()).sharing(node.engines.limits(), &app.namespace);
-    let components = loaded.components(&app.id, &app.namespace);
+    let components = loaded.components(&app.id, &app.namespace).into_iter();
+    let confined = Vec::from_iter(components.map(|it| sandbox::confined(&*node.world, it)));
+    let components = Vec::from_iter(confined.iter().map(|it| &**it));
     let facilities = AppFacilities::new(node, app, &policies);
     let mut assembly = Assembly::new(&app.id, &app.namespace, &facilities, &components);
     assembly.names_in_files = loaded.component_names(false).collect();
@@ -193,6 +196,9 @@ impl Builder<'_> {
             return Ok(());
         }
         let why = if self.configuration.component_allowed(kind, &component.version) {
+            if self.add_stub(component)? {
+                return Ok(());
+            }
             let external = self.node.engines.served_externally();
             let decided = {
                 let lookups = Lookups {

@@ -346,8 +346,9 @@ impl Engines {
             return Ok(Arc::clone(broker));
         }
         let space = self.space_in(&mut opened, backend)?;
-        // A broker in memory drops messages of topics without a subscription, as Dapr's does.
-        let keeps_without_subscribers = backend != Backend::Memory;
+        // A broker in memory drops messages of topics without a subscription, as Dapr's does. A test wants to see them.
+        let keeps_without_subscribers =
+            backend != Backend::Memory || self.world.sandbox().is_some();
         let settings = BrokerSettings { keeps_without_subscribers, ..BrokerSettings::default() };
         let peers = self.peers.as_ref().filter(|_| backend == Backend::Engine);
         let broker = match peers.and_then(|peers| peers.for_brokers()) {

@@ -35,6 +35,7 @@ mod sidecar;
 mod state;
 mod stop;
 mod store;
+mod test_runtime;
 mod topic;
 mod version;
 
@@ -46,6 +47,7 @@ use outrigger_command::{
     output, supervise,
 };
 use outrigger_kernel::TokioWorld;
+use outrigger_testkit::simulate;
 use std::{
     ffi::OsString,
     future::{Future, ready},
@@ -84,6 +86,8 @@ enum CliCommand {
     #[command(alias = "daprd")]
     Sidecar(Box<sidecar::SidecarArgs>),
     Demo(demo::DemoArgs),
+    TestRuntime(Box<test_runtime::TestRuntimeArgs>),
+    Simulate(Box<simulate::SimulateArgs>),
     Gateway(Box<route::GatewayArgs>),
     Route(Box<route::RouteArgs>),
     Invoke(invoke::InvokeArgs),
@@ -156,7 +160,7 @@ fn parse(arguments: Vec<OsString>) -> Result<CommandLine, clap::Error> {
 }
 
 /// Runs a command on a new tokio runtime. Servers get two to four threads, which keeps an idle process small and still
-/// loads a laptop; short-lived commands run on the current thread.
+/// loads a laptop; short-lived commands run on the current thread. So does a test runtime, which must know when no task runs.
 fn run(
     CommandLine { global, subcommand }: CommandLine,
     name: ProgramName,
@@ -205,6 +209,8 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::DemoService { name } => Box::pin(async move {
             with_code(demo::service(&name, context.world).await.map(|()| ExitCode::SUCCESS))
         }),
+        CliCommand::TestRuntime(args) => Box::pin(test_runtime::run(*args, context)),
+        CliCommand::Simulate(args) => simulate::run(*args, context),
         CliCommand::Gateway(args) => Box::pin(route::serve(*args, context)),
         CliCommand::Route(args) => Box::pin(ready(route::run(&args, &context))),
         CliCommand::Invoke(args) => Box::pin(invoke::run(args, context)),

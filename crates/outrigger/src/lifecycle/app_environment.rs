@@ -10,6 +10,7 @@ use outrigger_kernel::World;
 use outrigger_node::{
     Sidecar,
     logging::{Sink, coloured},
+    settings::app::AppSettings,
 };
 use outrigger_resources::run_file::LogDestination;
 use std::{fs::File, sync::Arc};
@@ -52,18 +53,27 @@ pub(super) fn log(
 
 /// Adds the environment variables that apps expect to `command`.
 pub(super) fn with_environment(command: &Command, app: &AppLaunch, sidecar: &Sidecar) -> Command {
-    let settings = &app.settings;
+    let mut command = with_settings(command, &app.settings);
     let ports = sidecar.ports();
+    let ports = [
+        ("DAPR_HTTP_PORT", Some(ports.http)),
+        ("DAPR_GRPC_PORT", Some(ports.grpc)),
+        ("DAPR_METRICS_PORT", ports.metrics),
+    ];
+    // The sidecar's actual ports win over the user's variables.
+    command.env.extend(
+        ports.into_iter().filter_map(|(name, port)| Some((name.to_owned(), port?.to_string()))),
+    );
+    command
+}
+
+/// Adds those of the variables that follow from the app's settings, unless the user has given them.
+pub(crate) fn with_settings(command: &Command, settings: &AppSettings) -> Command {
     let mut ours = vec![
         ("APP_ID", settings.id.clone()),
-        ("DAPR_HTTP_PORT", ports.http.to_string()),
-        ("DAPR_GRPC_PORT", ports.grpc.to_string()),
         // Python buffers piped output, which would delay it on the terminal.
         ("PYTHONUNBUFFERED", "1".to_owned()),
     ];
-    if let Some(port) = ports.metrics {
-        ours.push(("DAPR_METRICS_PORT", port.to_string()));
-    }
     if let Some(channel) = &settings.channel {
         ours.push(("APP_PROTOCOL", channel.protocol.clone()));
         ours.push(("APP_CHANNEL_ADDRESS", channel.address.clone()));
@@ -76,12 +86,7 @@ pub(super) fn with_environment(command: &Command, app: &AppLaunch, sidecar: &Sid
     }
     let mut command = command.clone();
     for (name, value) in ours {
-        // The user's variables win, except for the sidecar's actual ports.
-        if name.ends_with("_PORT") && name.starts_with("DAPR_") {
-            command.env.insert(name.to_owned(), value);
-        } else {
-            command.env.entry(name.to_owned()).or_insert(value);
-        }
+        command.env.entry(name.to_owned()).or_insert(value);
     }
     command
 }

@@ -12,7 +12,7 @@
 //! The shutdown order matters: an app keeps its runtime until the app has exited, so that it can still save its work.
 //! The steps are implemented in [`outrigger_node`].
 
-mod app_environment;
+pub(crate) mod app_environment;
 mod banner;
 mod processes;
 

@@ -29,6 +29,12 @@ pub fn prepare_child() -> io::Result<()> {
     Ok(())
 }
 
+/// Makes this process the parent of its descendants whose own parents end, so that [`crate::own_children`] finds them.
+pub fn adopt_orphans() {
+    // If the kernel refuses, they go to the first process, as they would otherwise.
+    let _ = prctl::set_child_subreaper(true);
+}
+
 /// A path that starts this program again, even after an upgrade has replaced its file.
 ///
 /// # Errors

@@ -75,6 +75,13 @@ pub fn zombie_children() -> BTreeSet<i32> {
     pids().filter(ended).collect()
 }
 
+/// The children of this process, running or not.
+#[must_use]
+pub fn own_children() -> BTreeSet<i32> {
+    let own = nix::unistd::getpid().as_raw();
+    pids().filter(|pid| stat(*pid).is_some_and(|stat| stat.parent == own)).collect()
+}
+
 /// `root` and its descendants. On a kernel that does not list children, the members of its process group instead.
 fn process_tree(root: i32) -> BTreeSet<i32> {
     let mut found = BTreeSet::new();

@@ -56,3 +56,6 @@ pub fn own_program() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     Ok(PATH.get_or_init(|| path).clone())
 }
+
+/// Would make this process the parent of its orphaned descendants. This system has no way to do that.
+pub fn adopt_orphans() {}

@@ -45,6 +45,14 @@ pub fn summary(_root: i32) -> Option<ProcessSummary> {
     None
 }
 
+/// The children of this process, running or not.
+#[must_use]
+pub fn own_children() -> BTreeSet<i32> {
+    // `pgrep` leaves itself out.
+    let listed = printed(command("pgrep").args(["-P", &std::process::id().to_string()]).output());
+    listed.lines().filter_map(|pid| pid.trim().parse().ok()).collect()
+}
+
 /// The children of this process that have ended and were not waited for.
 #[must_use]
 pub fn zombie_children() -> BTreeSet<i32> {

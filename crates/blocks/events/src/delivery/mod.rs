@@ -206,7 +206,7 @@ impl<M: SourceMessage> Machine<M> {
         let Some((subscriber, messages_max)) = self.consumers.pick(source.ready(), now) else {
             return Next::Wait;
         };
-        let deadline = Deadline(now.plus(subscriber.delivery_timeout));
+        let deadline = Deadline::after(&*self.world, subscriber.delivery_timeout);
         let mut room = bytes_max.saturating_sub(self.bytes_in_flight).max(1);
         let mut messages = Vec::with_capacity(messages_max);
         let mut batch = Vec::with_capacity(messages_max);

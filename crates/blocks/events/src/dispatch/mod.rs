@@ -42,6 +42,7 @@ mod notices;
 mod slow;
 mod source;
 mod start;
+mod timer;
 mod urgent;
 
 pub(crate) use start::{Claimed, Start, run};
@@ -57,7 +58,7 @@ use crate::{
 };
 use adoption::Adoption;
 use bytes::Bytes;
-use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, sandbox::schedule_time};
 use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
 };
@@ -161,7 +162,7 @@ struct Dispatcher {
     changes_max: usize,
     /// After a failed read: when to try again.
     retry_read_at: Option<Mono>,
-    timer: Option<(Mono, BoxFuture<'static, ()>)>,
+    timer: timer::Timer,
     /// Dropped with the dispatcher, which answers [`Command::Close`].
     closing: Vec<oneshot::Sender<()>>,
     superseded: bool,
@@ -220,7 +221,7 @@ impl Dispatcher {
                     self.seen = self.seen.max(revision);
                     self.searched = false;
                 }
-                () = elapsed(&mut self.timer) => self.timer = None,
+                () = self.timer.elapsed() => {}
             }
         }
     }
@@ -260,30 +261,7 @@ impl Dispatcher {
     }
 
     fn now(&self) -> Mono {
-        self.start.shared.space.world().mono()
-    }
-
-    fn set_timer(&mut self) {
-        let due = self.next_timer();
-        if self.timer.as_ref().map(|(at, _)| *at) == due {
-            return;
-        }
-        let world = self.start.shared.space.world();
-        self.timer = due.map(|at| (at, world.sleep(at.since(world.mono()))));
-    }
-
-    /// The earliest time at which waiting work can start.
-    fn next_timer(&self) -> Option<Mono> {
-        let batch =
-            if self.is_blocked() { None } else { self.machine.next_due(self.ledger.ready()) };
-        let room = self.full_until.filter(|_| self.saving.is_none());
-        let commit = self.saving.is_none() && self.ledger.is_dirty(self.full_until.is_none());
-        let commit = commit.then_some(self.next_commit_at);
-        let load = self.ledger.next_due().and_then(|due| self.load_time(due));
-        [load, batch, self.retry_read_at, room, commit, self.slow.next_check_at]
-            .into_iter()
-            .flatten()
-            .min()
+        schedule_time(&**self.start.shared.space.world())
     }
 
     /// Whether new deliveries must wait: the group is paused or changes its dispatcher, the claim is unconfirmed, commits

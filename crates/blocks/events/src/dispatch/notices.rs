@@ -37,7 +37,8 @@ impl Dispatcher {
         // Unless another signal has come during this read.
         self.may_be_paused &= !self.notices_read;
         let world = self.start.shared.space.world();
-        let (mono, wall) = (world.mono(), world.wall());
+        let mono = self.now();
+        let wall = world.wall();
         let any = !entries.is_empty();
         for (key, message) in entries.into_iter().filter(|_| !superseded) {
             let due = |attempts: &Attempts| mono.plus(remaining_backoff(attempts, wall));

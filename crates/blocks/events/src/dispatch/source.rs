@@ -11,7 +11,7 @@ use crate::{
     sweep::millis,
     tables::{Attempts, Message, full_size, id},
 };
-use outrigger_kernel::{Deadline, Wall, World, logical};
+use outrigger_kernel::{Deadline, Wall, World, logical, sandbox::schedule_time};
 use outrigger_keyspace::{Record, Stamp};
 use std::{
     collections::BTreeMap,
@@ -87,7 +87,7 @@ impl<'a> LogSource<'a> {
             first_failed_ms: now.0,
             ..Attempts::default()
         };
-        let due = self.world().mono().plus(pause);
+        let due = schedule_time(self.world()).plus(pause);
         self.ledger.park(message, record, due);
     }
 }
@@ -179,7 +179,7 @@ impl Source for LogSource<'_> {
         let value = dead_letter::write(&message.value, provenance, self.world().wall());
         let writes =
             vec![publish::append(keys, value), publish::count(keys, 1), publish::exists(keys)];
-        let or_else = self.world().mono().plus(NO_ROOM_PAUSE);
+        let or_else = schedule_time(self.world()).plus(NO_ROOM_PAUSE);
         self.ledger.give_up(message, attempts, writes, or_else);
     }
 

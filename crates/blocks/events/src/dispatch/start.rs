@@ -4,6 +4,7 @@
 //! dispatcher of the same group, in this process or another, writes its own claim, and from then on the commits of the
 //! first are refused: it may deliver a message twice, but never overwrites the progress of the second.
 
+use super::timer::Timer;
 use super::{
     CHANGES_MAX, COMMIT_WITHIN, Dispatcher, adoption::Adoption, inheritance::Heir, notices,
     slow::SlowDeliveries,
@@ -19,7 +20,7 @@ use crate::{
     tables::{ATTEMPTS, Claim, Cursor, Group, GroupKeys, Members, TopicKeys, Trim, unpack},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Mono};
+use outrigger_kernel::{Deadline, Mono, sandbox::schedule_time};
 use outrigger_keyspace::{
     KeyRange, Level, Record, Stamp, TransactError, Tx, Watch, Write, limits::REVISIONS_SKIPPED,
 };
@@ -103,7 +104,7 @@ impl Dispatcher {
         let notices = start.shared.space.watch(KeyRange::prefix(group_keys.notices.clone()));
         let urgent = start.shared.space.watch(KeyRange::prefix(topic_keys.urgent.clone()));
         let world = start.shared.space.world();
-        let mono = world.mono();
+        let mono = schedule_time(&**world);
         Self {
             adoption: Adoption::new(opened.members, start.shared.peers.as_ref(), world),
             machine: Machine::new(Arc::clone(world)),
@@ -150,7 +151,7 @@ impl Dispatcher {
             full_until: None,
             changes_max: CHANGES_MAX,
             retry_read_at: None,
-            timer: None,
+            timer: Timer::default(),
             closing: Vec::new(),
             superseded: false,
         }
@@ -179,7 +180,7 @@ async fn open(start: &Start, topic: &TopicKeys, group: &GroupKeys) -> Result<Ope
     let snapshot = space.snapshot(Level::AtLeast(seen)).await?;
     let holds_streams = snapshot.get(&topic.kept).await?.is_some();
     let mut parked = Scan::new(&*snapshot, &ATTEMPTS, KeyRange::prefix(group.attempts.clone()));
-    let mono = space.world().mono();
+    let mono = schedule_time(&**space.world());
     let wall = space.world().wall();
     while let Some(Row { key: (.., stamp), value, .. }) = parked.next().await? {
         if value.is_spilled() && registered.skipped_to.is_some_and(|to| stamp <= to.into()) {

@@ -6,7 +6,7 @@ use super::{
     topics::start,
 };
 use crate::tables::{Due, SCHEDULES};
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{Deadline, Wall, sandbox::sleep_until_due};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_resources::{json::Json, saga::Trigger, spellings::Schedule};
 use outrigger_server::{
@@ -104,7 +104,7 @@ pub(super) async fn run(
         ready.cancel();
         let Some(due) = due else { return };
         if due > world.wall() {
-            world.sleep(due.since(world.wall()).min(SLEEP_MAX)).await;
+            sleep_until_due(world, due.since(world.wall()), SLEEP_MAX).await;
             continue;
         }
         let (time, trace) = (

@@ -12,7 +12,7 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_coordination::Fence;
-use outrigger_kernel::{Deadline, Wall, logical::HybridStamp, within};
+use outrigger_kernel::{Deadline, Wall, logical::HybridStamp, sandbox::sleep_until_due, within};
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Record, Snapshot, Space, StoreFault, TransactError, Tx, Write,
     limits,
@@ -226,7 +226,7 @@ impl Cache {
                 Duration::ZERO
             });
             let next = async {
-                world.sleep(pause).await;
+                sleep_until_due(world, pause, pause).await;
                 drop(backlog.wait_for(|it| *it > Some(0)).await);
             };
             if is_last {

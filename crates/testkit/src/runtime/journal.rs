@@ -1,0 +1,270 @@
+//! The record of all interactions, and the choice of those that get a fault.
+
+use super::message::header;
+use crate::{
+    fault::{Fault, FaultKind},
+    interaction::{Interaction, Kind},
+    locked,
+};
+use bytes::Bytes;
+use http::request::Parts;
+use outrigger_kernel::{Mono, World};
+use outrigger_resources::json::Json;
+use outrigger_server::names;
+use serde::Serialize;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+/// Past this size the journal keeps nothing more, and refuses to be read.
+pub(super) const BYTES_MAX: usize = 512 << 20;
+/// About what an entry takes besides its payload.
+const ENTRY_BYTES: usize = 1 << 10;
+/// An outage ends after this many attempts, which is more than a saga makes by default.
+const OUTAGE_ATTEMPTS: usize = 30;
+/// A read or write that takes longer than this waits for something, such as a lock or the end of a saga.
+const WAITS_AFTER: Duration = Duration::from_millis(20);
+
+pub(super) struct Journal {
+    world: Arc<dyn World>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    next_number: u64,
+    open: BTreeMap<u64, Entry>,
+    ended: BTreeMap<u64, Entry>,
+    bytes: usize,
+    faults: Vec<ArmedFault>,
+    /// When an interaction other than a read last began or ended.
+    progressed_at: Mono,
+    /// Whether the last interaction that the runtime would retry has failed.
+    awaits_retry: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct Entry {
+    pub(super) interaction: Interaction,
+    /// Only of a request that the runtime has sent.
+    pub(super) request: Option<RecordedRequest>,
+    trace_id: String,
+    began: Mono,
+}
+
+#[derive(Clone, Serialize)]
+pub(super) struct RecordedRequest {
+    pub(super) method: String,
+    pub(super) path: String,
+    query: String,
+    headers: BTreeMap<String, String>,
+    body: Json,
+}
+
+struct ArmedFault {
+    fault: Fault,
+    /// How many interactions have matched it.
+    seen: usize,
+    /// During an outage: the subject and idempotency key of the attempts, and how many more fail.
+    outage: Option<([String; 2], usize)>,
+}
+
+impl ArmedFault {
+    fn hits(&mut self, interaction: &Interaction, key: &str) -> bool {
+        if !self.fault.matches(interaction) {
+            return false;
+        }
+        self.seen += 1;
+        let request = [interaction.subject.clone(), key.to_owned()];
+        if self.seen == self.fault.occurrence.get() {
+            self.outage =
+                (self.fault.kind == FaultKind::Outage).then_some((request, OUTAGE_ATTEMPTS - 1));
+            return true;
+        }
+        match &mut self.outage {
+            Some((failing, left @ 1..)) if *failing == request => {
+                *left -= 1;
+                true
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Journal {
+    pub(super) fn new(world: Arc<dyn World>) -> Arc<Self> {
+        Arc::new(Self { world, state: Mutex::default() })
+    }
+
+    /// Records the start of an interaction, and decides on its fault.
+    pub(super) fn begin(
+        self: &Arc<Self>,
+        mut interaction: Interaction,
+        head: &Parts,
+        payload: &Bytes,
+    ) -> Open {
+        let mut state = locked(&self.state);
+        let trace_id =
+            header(&head.headers, names::TRACEPARENT).split('-').nth(1).unwrap_or_default();
+        interaction.cause = state.cause(&interaction.from, trace_id);
+        let key = header(&head.headers, names::IDEMPOTENCY_KEY);
+        for armed in &mut state.faults {
+            if armed.hits(&interaction, key) {
+                if interaction.fault.is_none() {
+                    interaction.fault = Some(armed.fault.kind);
+                } else if armed.seen == armed.fault.occurrence.get() {
+                    // An interaction takes one fault, so this one waits for the next.
+                    armed.seen -= 1;
+                }
+            }
+        }
+        let request = interaction.kind.is_callback().then(|| RecordedRequest {
+            method: head.method.to_string(),
+            // The subject of a call is its path as the caller has given it, also over gRPC and below the URL of an endpoint.
+            path: if interaction.kind == Kind::Delivery {
+                head.uri.path().to_owned()
+            } else {
+                interaction.subject.clone()
+            },
+            query: head.uri.query().unwrap_or_default().to_owned(),
+            headers: head
+                .headers
+                .keys()
+                .map(|name| (name.to_string(), header(&head.headers, name.as_str()).to_owned()))
+                .collect(),
+            body: if payload.is_empty() { Json::NULL } else { Json::or_text(payload) },
+        });
+        state.bytes += payload.len();
+        drop(state);
+        self.open(Entry {
+            interaction,
+            request,
+            trace_id: trace_id.to_owned(),
+            began: Mono::default(),
+        })
+    }
+
+    /// Records the start of `entry`, which may be a second arrival of an earlier one.
+    pub(super) fn open(self: &Arc<Self>, mut entry: Entry) -> Open {
+        let mut state = locked(&self.state);
+        entry.began = self.world.mono();
+        if entry.interaction.kind != Kind::Read {
+            state.progressed_at = entry.began;
+        }
+        state.bytes += ENTRY_BYTES;
+        state.next_number += 1;
+        let number = state.next_number;
+        state.open.insert(number, entry.clone());
+        Open { journal: Arc::clone(self), number, entry }
+    }
+
+    /// All entries in the order of their starts; `None` if some were not kept.
+    pub(super) fn entries(&self) -> Option<Vec<Entry>> {
+        let state = locked(&self.state);
+        let all = BTreeMap::from_iter(state.ended.iter().chain(&state.open));
+        (state.bytes <= BYTES_MAX).then(|| all.into_values().cloned().collect())
+    }
+
+    /// The latest interaction that is in flight and does not merely wait.
+    pub(super) fn in_flight(&self) -> Option<Interaction> {
+        let now = self.world.mono();
+        let waits = |entry: &Entry| {
+            matches!(entry.interaction.kind, Kind::Read | Kind::Write)
+                && entry.interaction.fault.is_none()
+                && now.since(entry.began) > WAITS_AFTER
+        };
+        locked(&self.state)
+            .open
+            .values()
+            .rfind(|entry| !waits(entry))
+            .map(|entry| entry.interaction.clone())
+    }
+
+    /// The time since anything but a read has happened.
+    pub(super) fn quiet_for(&self) -> Duration {
+        self.world.mono().since(locked(&self.state).progressed_at)
+    }
+
+    pub(super) fn note_progress(&self) {
+        locked(&self.state).progressed_at = self.world.mono();
+    }
+
+    pub(super) fn awaits_retry(&self) -> bool {
+        locked(&self.state).awaits_retry
+    }
+
+    pub(super) fn arm(&self, fault: Fault) {
+        locked(&self.state).faults.push(ArmedFault { fault, seen: 0, outage: None });
+    }
+
+    pub(super) fn pending_faults(&self) -> Vec<Fault> {
+        let state = locked(&self.state);
+        let pending = state.faults.iter().filter(|armed| armed.seen < armed.fault.occurrence.get());
+        pending.map(|armed| armed.fault.clone()).collect()
+    }
+
+    pub(super) fn disarm(&self) {
+        locked(&self.state).faults.clear();
+    }
+
+    /// Returns whether there was one.
+    pub(super) fn end_outages(&self) -> bool {
+        locked(&self.state).faults.iter_mut().filter_map(|armed| armed.outage.take()).count() > 0
+    }
+}
+
+impl State {
+    /// What `app` is handling, if all its handlers that could have sent a request with this trace agree.
+    fn cause(&self, app: &str, trace_id: &str) -> String {
+        let is_handler =
+            |entry: &&Entry| entry.interaction.kind.is_callback() && entry.interaction.to == app;
+        let mut handlers = Vec::from_iter(self.open.values().filter(is_handler));
+        if handlers.iter().any(|entry| entry.trace_id == trace_id) {
+            handlers.retain(|entry| entry.trace_id == trace_id);
+        }
+        handlers.dedup_by_key(|entry| entry.interaction.subject.clone());
+        match handlers[..] {
+            [only] => only.interaction.subject.clone(),
+            _ => String::new(),
+        }
+    }
+}
+
+/// An interaction that is in flight until this is dropped.
+pub(super) struct Open {
+    journal: Arc<Journal>,
+    number: u64,
+    pub(super) entry: Entry,
+}
+
+impl Open {
+    /// The entry for a second arrival of the request.
+    pub(super) fn repetition(&self) -> Entry {
+        let mut entry = self.entry.clone();
+        entry.interaction.fault = None;
+        entry.interaction.status = None;
+        entry
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        let mut state = locked(&self.journal.state);
+        let Interaction { kind, status, fault, .. } = self.entry.interaction;
+        if kind != Kind::Read {
+            state.progressed_at = self.journal.world.mono();
+        }
+        if kind.is_retried_by_runtime() {
+            state.awaits_retry =
+                status.is_none_or(|status| status >= 500) || fault == Some(FaultKind::LoseResponse);
+        }
+        if let Some(mut entry) = state.open.remove(&self.number)
+            && state.bytes <= BYTES_MAX
+        {
+            entry.interaction.status = status;
+            state.ended.insert(self.number, entry);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The sequence diagram of a run, as plain text.
+
+use crate::interaction::{Interaction, Kind};
+
+/// A longer run is shown from a little before its first fault.
+const ROWS_MAX: usize = 40;
+const ROWS_BEFORE_FAULT: usize = 12;
+const NAME_WIDTH_MAX: usize = 14;
+const LABEL_WIDTH_MAX: usize = 60;
+
+pub(super) fn draw(interactions: &[Interaction]) -> String {
+    // A call is drawn where it reaches its target.
+    let shown = interactions.iter().filter(|it| {
+        it.fault.is_some()
+            || it.kind != Kind::Invoke && (it.takes_faults() || it.kind != Kind::Read)
+    });
+    let shown = Vec::from_iter(shown);
+    let is_same = |one: &&Interaction, other: &&Interaction| {
+        one.to_string() == other.to_string()
+            && (one.status, one.fault) == (other.status, other.fault)
+    };
+    let all_rows = Vec::from_iter(shown.chunk_by(is_same));
+    let first_fault = all_rows.iter().position(|row| row[0].fault.is_some()).unwrap_or_default();
+    let start =
+        first_fault.saturating_sub(ROWS_BEFORE_FAULT).min(all_rows.len().saturating_sub(ROWS_MAX));
+    let rows = &all_rows[start..all_rows.len().min(start + ROWS_MAX)];
+
+    let mut parties = Vec::new();
+    for party in rows.iter().flat_map(|row| [&row[0].from, &row[0].to]) {
+        if !parties.contains(&party) {
+            parties.push(party);
+        }
+    }
+    let width = parties
+        .iter()
+        .map(|it| it.chars().count())
+        .max()
+        .unwrap_or_default()
+        .clamp(4, NAME_WIDTH_MAX)
+        + 1;
+    let heading: String = parties
+        .iter()
+        .map(|it| format!("{:<width$.NAME_WIDTH_MAX$}", it.escape_debug().to_string()))
+        .collect();
+    let mut lines = vec![heading.trim_end().to_owned()];
+    if start > 0 {
+        lines.push(format!("({start} earlier)"));
+    }
+    for row in rows {
+        let interaction = row[0];
+        let column = |party| width * parties.iter().position(|it| *it == party).unwrap_or_default();
+        let mut line =
+            arrow(width, parties.len(), column(&interaction.from), column(&interaction.to));
+        line += &format!(" {:.LABEL_WIDTH_MAX$}", interaction.label());
+        line.extend(interaction.status.map(|status| format!(" ({status})")));
+        line.extend((row.len() > 1).then(|| format!(", {} times", row.len())));
+        line.extend(interaction.fault.map(|fault| format!("   <== {fault}")));
+        lines.push(line);
+    }
+    let later = all_rows.len() - start - rows.len();
+    if later > 0 {
+        lines.push(format!("({later} later)"));
+    }
+    lines.join("\n")
+}
+
+/// One row of the lifelines, with an arrow between two columns.
+fn arrow(width: usize, parties: usize, from: usize, to: usize) -> String {
+    let character = |column: usize| match column {
+        _ if from < to && column + 1 == to => '>',
+        _ if from >= to && column == to + 1 => '<',
+        _ if from.min(to) < column && column < from.max(to) => '-',
+        _ if column.is_multiple_of(width) => '|',
+        _ => ' ',
+    };
+    (0..=width * (parties - 1) + 1).map(character).collect()
+}
+
+#[cfg(test)]
+#[test]
+fn arrows_cross_lifelines_and_equal_rows_are_counted() {
+    let call = Interaction {
+        status: Some(200),
+        ..Interaction::new(Kind::Call, "test", "pay", "call", "/charge")
+    };
+    let save = Interaction {
+        fault: Some(crate::fault::FaultKind::Fail),
+        ..Interaction::new(Kind::Write, "pay", "store", "save", "a\nb")
+    };
+    let back = Interaction::new(Kind::Delivery, "store", "test", "event", "paid");
+    let expected = [
+        "test  pay   store",
+        "|---->|     |  call /charge (200)",
+        "|     |---->|  save a\\nb, 2 times   <== fail",
+        "|<----------|  event paid",
+    ];
+    assert_eq!(draw(&[call, save.clone(), save, back]), expected.join("\n"));
+}

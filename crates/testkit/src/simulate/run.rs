@@ -1,0 +1,331 @@
+//! One run: reset, start a test runtime, set up, arm the faults, play the scenario, let all work end, check.
+
+use super::{
+    SimulateArgs, cannot_run,
+    child::{Child, last_lines},
+};
+use crate::{
+    fault::Fault,
+    interaction::Interaction,
+    messages::{Finished, Interactions, PendingFaults, ROUTES, Ready, Unfinished},
+    orphans::Orphans,
+    runtime::address_variables,
+};
+use http::{Method, StatusCode};
+use outrigger_command::{Context, client::Client, failure::Failure, supervise::ExitInfo};
+use outrigger_kernel::{Deadline, World, within};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// What the runtime gets beyond its own timeout, so that its message arrives.
+const MARGIN: Duration = Duration::from_secs(10);
+
+/// How a run is made, apart from its faults.
+#[derive(Clone)]
+pub(super) struct Manner {
+    /// When the scenario is stopped.
+    pub(super) scenario_timeout: Duration,
+    /// For how long nothing must happen before the check.
+    pub(super) quiet: Duration,
+    /// The names of the work that waits for ever even without faults; `None` while that is being found out.
+    pub(super) endless: Option<Vec<String>>,
+}
+
+/// How one of the user's commands has ended.
+pub(super) struct Ending {
+    /// `None` if it was stopped at its timeout.
+    pub(super) exit: Option<ExitInfo>,
+    pub(super) output: String,
+    pub(super) took: Duration,
+}
+
+impl Ending {
+    pub(super) fn is_success(&self) -> bool {
+        self.exit.is_some_and(ExitInfo::is_success)
+    }
+}
+
+impl fmt::Display for Ending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.exit {
+            Some(exit) => write!(f, "failed with {exit}")?,
+            None => write!(f, "did not end within {:.0?}", self.took)?,
+        }
+        if self.output.trim().is_empty() {
+            Ok(())
+        } else {
+            write!(f, ":\n{}", last_lines(&self.output))
+        }
+    }
+}
+
+/// Why a run has failed.
+pub(super) enum Defect {
+    Check(Ending),
+    NeverEnds(Vec<Unfinished>),
+    /// With the runtime's message.
+    Hangs(String),
+}
+
+impl fmt::Display for Defect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Check(ending) => write!(f, "The check {ending}"),
+            Self::Hangs(message) => write!(f, "Work never ends; {message}"),
+            Self::NeverEnds(work) => {
+                let lines =
+                    Vec::from_iter(work.iter().map(|it| format!("{}: {}", it.name, it.detail)));
+                write!(f, "Work never ends:\n{}", last_lines(&lines.join("\n")))
+            }
+        }
+    }
+}
+
+pub(super) struct Run {
+    /// The faults that were injected.
+    pub(super) faults: Vec<Fault>,
+    /// From the start of the scenario until the check.
+    pub(super) interactions: Vec<Interaction>,
+    pub(super) scenario: Ending,
+    pub(super) defect: Option<Defect>,
+    /// The names of the work that has not ended.
+    pub(super) unfinished: Vec<String>,
+    /// The output of the runtime and the apps.
+    pub(super) log: String,
+    pub(super) took: Duration,
+}
+
+pub(super) struct Runner<'a> {
+    pub(super) args: &'a SimulateArgs,
+    pub(super) context: &'a Context,
+}
+
+/// A test runtime whose apps are ready.
+struct Started {
+    child: Child,
+    client: Client,
+    timeout: Duration,
+    /// For the user's commands.
+    variables: BTreeMap<String, String>,
+}
+
+impl Started {
+    /// The inner error is the message of a runtime that has not settled.
+    async fn try_ask<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        route: &str,
+        body: Value,
+    ) -> Result<Result<T, Defect>, Failure> {
+        let failed = |why: &dyn fmt::Display| {
+            cannot_run("the test runtime has failed").why(why).why(last_lines(&self.child.output()))
+        };
+        let client = self.client.within(self.timeout + MARGIN);
+        let response = client
+            .send(method, &format!("{ROUTES}{route}"), &[], body.to_string())
+            .await
+            .map_err(|it| failed(&it.what()))?;
+        let json: Value = serde_json::from_slice(&response.body).map_err(|it| failed(&it))?;
+        let message = json["message"].as_str().unwrap_or_default();
+        match response.status {
+            StatusCode::OK => Ok(Ok(T::deserialize(&json).map_err(|it| failed(&it))?)),
+            StatusCode::GATEWAY_TIMEOUT => Ok(Err(Defect::Hangs(message.to_owned()))),
+            _ => Err(failed(&message)),
+        }
+    }
+
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        route: &str,
+        body: Value,
+    ) -> Result<T, Failure> {
+        self.try_ask(method, route, body).await?.map_err(|defect| cannot_run(defect.to_string()))
+    }
+
+    async fn interactions(&self) -> Result<Vec<Interaction>, Failure> {
+        Ok(self.ask::<Interactions>(Method::GET, "interactions", json!({})).await?.interactions)
+    }
+}
+
+impl Runner<'_> {
+    pub(super) fn world(&self) -> &dyn World {
+        &*self.context.world
+    }
+
+    pub(super) async fn run(&self, faults: &[Fault], manner: &Manner) -> Result<Run, Failure> {
+        let began = self.world().mono();
+        // Declared first, so that it is dropped last.
+        let _orphans = Orphans::adopt();
+        self.prepare("--reset", self.args.reset.as_deref(), &BTreeMap::new()).await?;
+        let mut runtime = self.start_runtime().await?;
+        self.prepare("--setup", self.args.setup.as_deref(), &runtime.variables).await?;
+        runtime.ask::<Value>(Method::POST, "settle", json!({})).await?;
+        let before = runtime.interactions().await?.len();
+        for fault in faults {
+            runtime.ask::<Value>(Method::POST, "faults", json!(fault)).await?;
+        }
+
+        let scenario = self.play_scenario(&runtime, manner).await?;
+        let request = json!({
+            "within": self.args.horizon.as_secs(),
+            "quiet": format!("{}ms", manner.quiet.as_millis()),
+            "ignore": manner.endless.as_deref().unwrap_or_default(),
+            // The scenario has already waited for a handler that hangs.
+            "timeout": format!("{}ms", if scenario.exit.is_none() { manner.scenario_timeout / 4 } else { runtime.timeout }.as_millis()),
+        });
+        let finished = runtime.try_ask::<Finished>(Method::POST, "finish", request).await?;
+        let PendingFaults { pending } = runtime.ask(Method::DELETE, "faults", json!({})).await?;
+        let interactions = runtime.interactions().await?.split_off(before);
+
+        let unfinished =
+            finished.iter().flat_map(|it| &it.unfinished).map(|work| work.name.clone()).collect();
+        let defect = match finished {
+            Err(hangs) => Some(hangs),
+            Ok(it) if it.unfinished.iter().any(|work| work.failing || manner.endless.is_some()) => {
+                Some(Defect::NeverEnds(it.unfinished))
+            }
+            Ok(_) => {
+                let check =
+                    self.shell(&self.args.check, &runtime.variables, runtime.timeout).await?;
+                (!check.is_success()).then_some(Defect::Check(check))
+            }
+        };
+        let is_ready_line = |line: &str| serde_json::from_str::<Ready>(line).is_ok();
+        let log = runtime
+            .child
+            .output()
+            .split_inclusive('\n')
+            .filter(|line| !is_ready_line(line))
+            .collect();
+        runtime.child.process.stop(MARGIN).await;
+        let faults = faults.iter().filter(|fault| !pending.contains(fault)).cloned().collect();
+        Ok(Run {
+            faults,
+            interactions,
+            scenario,
+            defect,
+            unfinished,
+            log,
+            took: self.world().mono().since(began),
+        })
+    }
+
+    /// A scenario may wait for a saga or an event, so the pauses between their attempts are skipped meanwhile.
+    async fn play_scenario(&self, runtime: &Started, manner: &Manner) -> Result<Ending, Failure> {
+        let mut playing = std::pin::pin!(self.shell(
+            &self.args.scenario,
+            &runtime.variables,
+            manner.scenario_timeout
+        ));
+        loop {
+            if let Ok(ending) =
+                within(self.world(), Deadline::after(self.world(), POLL_INTERVAL), &mut playing)
+                    .await
+            {
+                return ending;
+            }
+            runtime.ask::<Value>(Method::POST, "skip-backoff", json!({})).await?;
+        }
+    }
+
+    async fn prepare(
+        &self,
+        flag: &str,
+        command: Option<&str>,
+        variables: &BTreeMap<String, String>,
+    ) -> Result<(), Failure> {
+        let Some(command) = command else { return Ok(()) };
+        let ending = self.shell(command, variables, self.args.sandbox.timeout).await?;
+        if ending.is_success() {
+            Ok(())
+        } else {
+            Err(cannot_run(format!("the command of {flag} {ending}")))
+        }
+    }
+
+    async fn shell(
+        &self,
+        command: &str,
+        variables: &BTreeMap<String, String>,
+        timeout: Duration,
+    ) -> Result<Ending, Failure> {
+        let began = self.world().mono();
+        let line = ["sh", "-c", command].map(str::to_owned).into();
+        let mut child = Child::start(line, variables.clone(), self.context.world.clone())?;
+        let exit =
+            within(self.world(), Deadline::after(self.world(), timeout), child.process.wait())
+                .await
+                .ok();
+        if exit.is_none() {
+            child.process.stop(Duration::ZERO).await;
+        }
+        Ok(Ending { exit, output: child.output(), took: self.world().mono().since(began) })
+    }
+
+    fn runtime_command(&self) -> Result<Vec<String>, Failure> {
+        let program = outrigger_platform::own_program()
+            .map_err(|error| Failure::internal("cannot find our own program").why(error))?;
+        let sandbox = &self.args.sandbox;
+        let mut line = vec![
+            program.display().to_string(),
+            "test-runtime".to_owned(),
+            "--grace=0s".to_owned(),
+            format!("--run-file={}", self.args.run_file.display()),
+            format!("--timeout={}ms", sandbox.timeout.as_millis()),
+        ];
+        line.extend(
+            self.context.settings.iter().map(|file| format!("--settings={}", file.display())),
+        );
+        line.extend(sandbox.stubs.iter().map(|app| format!("--stub={app}")));
+        line.extend(sandbox.real.iter().map(|name| format!("--real={name}")));
+        Ok(line)
+    }
+
+    async fn start_runtime(&self) -> Result<Started, Failure> {
+        let world = self.world();
+        let timeout = self.args.sandbox.timeout;
+        let mut child =
+            Child::start(self.runtime_command()?, BTreeMap::new(), self.context.world.clone())?;
+        let until = Deadline::after(world, timeout + MARGIN);
+        let ready: Ready = loop {
+            let has_ended =
+                within(world, Deadline::after(world, POLL_INTERVAL), child.process.wait())
+                    .await
+                    .is_ok();
+            let output = child.output();
+            if has_ended || until.expired(world.mono()) {
+                return Err(cannot_run("the apps could not be started").why(last_lines(&output)));
+            } else if let Some(ready) =
+                output.lines().find_map(|line| serde_json::from_str(line).ok())
+            {
+                break ready;
+            }
+        };
+        let port = match &self.args.app_id {
+            None => ready.port,
+            Some(id) => {
+                ready
+                    .apps
+                    .get(id)
+                    .ok_or_else(|| {
+                        cannot_run(format!("the run file has no app {id}")).at("--app-id")
+                    })?
+                    .port
+            }
+        };
+        let mut variables = BTreeMap::from(address_variables(port, port));
+        variables.insert("DAPR_HTTP_ENDPOINT".to_owned(), format!("http://127.0.0.1:{port}"));
+        variables.insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
+        variables
+            .extend(ready.gateway_port.map(|port| ("GATEWAY_PORT".to_owned(), port.to_string())));
+        Ok(Started {
+            child,
+            client: Client::new(port, None, timeout, self.context.world.clone()),
+            timeout,
+            variables,
+        })
+    }
+}

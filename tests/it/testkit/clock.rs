@@ -1,0 +1,149 @@
+//! The clock that a test moves, with each block that has timers.
+
+use super::Kit;
+use anyhow::Result;
+use outrigger_tests::app::{App, Reply, subscriptions};
+use serde_json::json;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+const RESOURCES: &str = "
+apiVersion: outrigger.dev/v1
+kind: Saga
+metadata: {name: trial}
+spec:
+  steps:
+    - {name: open, call: {app: shop, path: /open}, compensate: {call: {app: shop, path: /close}}}
+    - {name: pay, wait: {signal: paid}, timeout: 720h}
+";
+
+/// An app with a subscription and actors. Its handlers wait while the test holds the lock.
+fn app(pause: Duration) -> Result<(App, Kit, Arc<Mutex<()>>)> {
+    let gate = Arc::new(Mutex::new(()));
+    let own = Arc::clone(&gate);
+    let app = App::start(move |request| match request.path.as_str() {
+        "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["orders", "poison"])),
+        "/dapr/config" => Reply::json(&json!({ "entities": ["cart"] })),
+        path if path.contains("poison") => Reply::status(500),
+        _ => {
+            drop(own.lock());
+            std::thread::sleep(pause);
+            Reply::json(&json!({}))
+        }
+    })?;
+    let kit = Kit::start(RESOURCES, &["--app-port", &app.port.to_string()])?;
+    kit.control("settle", json!({}))?;
+    Ok((app, kit, gate))
+}
+
+#[test]
+fn work_of_all_blocks_happens_at_its_time_and_in_its_order() -> Result<()> {
+    let (_app, kit, _) = app(Duration::from_millis(30))?;
+    kit.post("/v1.0-alpha1/sagas/trial/start", json!({}))?;
+    kit.post("/v1.0/jobs/weekly", json!({ "schedule": "@every 168h" }))?;
+    kit.post("/v1.0/publish/pubsub/orders?metadata.deliverAfter=240h", json!(1))?;
+    kit.post("/v1.0/actors/cart/1/reminders/idle", json!({ "dueTime": "400h" }))?;
+    kit.post("/v1.0/actors/cart/1/timers/tick", json!({ "dueTime": "10m" }))?;
+    kit.advance("29d23h")?;
+    let weekly = "/job/weekly";
+    let expected = [
+        "/open",
+        "/actors/cart/1/method/timer/tick",
+        weekly,
+        "/on/orders",
+        weekly,
+        "/actors/cart/1/method/remind/idle",
+        weekly,
+        weekly,
+    ];
+    assert_eq!(kit.listed("calls", "", "path")?, expected);
+    kit.advance("1h")?;
+    assert_eq!(kit.listed("calls", "path=/close", "status")?, [200]);
+    Ok(())
+}
+
+#[test]
+fn lifetimes_end_and_sessions_of_live_processes_do_not() -> Result<()> {
+    let kit = Kit::start("", &[])?;
+    kit.post(
+        "/v1.0/state/statestore",
+        json!([{ "key": "offer", "value": 1, "metadata": { "ttlInSeconds": "3600" } }]),
+    )?;
+    let lock = |owner| {
+        kit.post(
+            "/v1.0-alpha1/lock/lockstore",
+            json!({ "resourceId": "a", "lockOwner": owner, "expiryInSeconds": 3600 }),
+        )
+    };
+    lock("first")?;
+    let session = kit.post("/v1.0-alpha1/sessions/lockstore", json!({ "expiryInSeconds": 60 }))?;
+    kit.advance("58m")?;
+    assert_eq!(kit.get("/v1.0/state/statestore/offer")?.status, 200);
+    assert_eq!(lock("second")?["success"], false);
+    kit.advance("2m")?;
+    assert_eq!(kit.get("/v1.0/state/statestore/offer")?.status, 204);
+    assert_eq!(lock("second")?["success"], true);
+    let renewed = kit.post(
+        &format!("/v1.0-alpha1/sessions/lockstore/{}", session["session"].as_str().unwrap()),
+        json!({}),
+    )?;
+    assert_eq!(renewed["fencingToken"], session["fencingToken"]);
+    Ok(())
+}
+
+#[test]
+fn the_clock_does_not_jump_while_a_handler_runs() -> Result<()> {
+    let (app, kit, gate) = app(Duration::ZERO)?;
+    let closed = gate.lock();
+    kit.post(
+        "/v1.0/state/statestore",
+        json!([{ "key": "offer", "value": 1, "metadata": { "ttlInSeconds": "3600" } }]),
+    )?;
+    kit.post("/v1.0/publish/pubsub/orders", json!(1))?;
+    let refused = kit.try_post("/v1.0-alpha1/test/advance", json!({ "by": "1d", "timeout": 2 }))?;
+    assert_eq!(refused.code(), "ERR_TEST_NOT_SETTLED");
+    assert!(refused.text().contains("pubsub -> shop: event orders"), "{}", refused.text());
+    assert_eq!(kit.get("/v1.0/state/statestore/offer")?.status, 200);
+    drop(closed);
+    kit.advance("1d")?;
+    assert_eq!(app.bodies("/on/orders").len(), 1);
+    Ok(())
+}
+
+#[test]
+fn finish_runs_retries_and_names_what_never_ends() -> Result<()> {
+    let (_app, kit, _) = app(Duration::ZERO)?;
+    kit.control("faults", json!({ "fault": "lose-response", "subject": "orders" }))?;
+    kit.post("/v1.0/jobs/always", json!({ "schedule": "@every 1m" }))?;
+    kit.post("/v1.0/publish/pubsub/orders", json!(1))?;
+    assert_eq!(kit.control("finish", json!({}))?["unfinished"], json!([]));
+    assert_eq!(kit.listed("calls", "path=/on/orders", "status")?, [200, 200]);
+    kit.post("/v1.0/publish/pubsub/poison", json!(1))?;
+    kit.post("/v1.0-alpha1/sagas/trial/start", json!({}))?;
+    let left = &kit.control("finish", json!({}))?["unfinished"];
+    assert_eq!(
+        (&left[0]["name"], &left[0]["failing"], left.get(1)),
+        (&json!("topic poison"), &json!(true), None)
+    );
+    assert_eq!(kit.listed("calls", "path=/close", "status")?, [200]);
+    Ok(())
+}
+
+#[test]
+fn a_wrong_request_names_its_mistake() -> Result<()> {
+    let kit = Kit::start("", &[])?;
+    for (body, message) in [
+        (json!({}), "either `by` or `to`"),
+        (json!({ "days": 3 }), "unknown field `days`"),
+        (json!({ "by": "-1h" }), "negative"),
+        (json!({ "by": "40000d" }), "100 years"),
+        (json!({ "to": "2001-01-01T00:00:00Z" }), "cannot go back"),
+    ] {
+        let response = kit.try_post("/v1.0-alpha1/test/advance", body)?;
+        assert!(response.status == 400 && response.text().contains(message), "{}", response.text());
+    }
+    assert_eq!(kit.get("/v1.0-alpha1/test/calls?app=pay")?.status, 400);
+    Ok(())
+}
