@@ -38,14 +38,20 @@ struct Kit {
 impl Kit {
     fn start(resources: &str, arguments: &[&str]) -> Result<Self> {
         let home = Folder::new("testkit")?;
-        home.write("resources/all.yaml", resources)?;
+        if !resources.is_empty() {
+            home.write("resources/all.yaml", resources)?;
+        }
         let mut command = outrigger(&home)?;
         command.args(["test-runtime", "--until-stdin-closes", "--app-id", "shop"]).args(arguments);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(std::fs::File::create(home.join("errors"))?)
+            .spawn()?;
         let mut output = BufReader::new(child.stdout.take().context("no output")?).lines();
         let ready: Value = output
             .find_map(|line| serde_json::from_str(&line.ok()?).ok())
-            .context("it did not get ready")?;
+            .with_context(|| std::fs::read_to_string(home.join("errors")).unwrap_or_default())?;
         Ok(Self {
             child,
             port: serde_json::from_value(ready["port"].clone())?,

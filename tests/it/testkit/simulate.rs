@@ -33,10 +33,9 @@ fn simulate(
     let apps = tools::root().join("tests/apps/mistakes");
     let protocol = if name.starts_with("grpc") { "grpc" } else { "http" };
     home.write("dapr.yaml", &format!("version: 1\napps: [{{appID: shop, appDirPath: ., appProtocol: {protocol}, command: [python3, -m, {name}, serve]}}]"))?;
-    home.write(
-        "resources/own.yaml",
-        &fs::read_to_string(apps.join(format!("{name}.yaml"))).unwrap_or_default(),
-    )?;
+    if let Ok(resources) = fs::read_to_string(apps.join(format!("{name}.yaml"))) {
+        home.write("resources/own.yaml", &resources)?;
+    }
     command.args(["simulate", "-f", "dapr.yaml", "--stub", "bank"]).args(more);
     for part in ["scenario", "check"] {
         command.args([format!("--{part}"), format!("python3 -m {name} {part}")]);

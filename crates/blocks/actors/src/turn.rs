@@ -6,7 +6,7 @@ use crate::{
     tables::{ACTIVATIONS, Nothing},
     tenure::Tenure,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Mono, within};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, sandbox::InFlight, within};
 use outrigger_keyspace::{StoreFault, TransactError, Tx};
 use outrigger_work::planted::Bug;
 use std::{
@@ -374,6 +374,7 @@ impl Turn {
     }
 
     async fn ask(&self, request: Request<'_>) -> Result<Reply, ActorError> {
+        let _in_flight = InFlight::new(self.shared().world(), "a turn of an actor");
         let (Visit { of, id, .. }, doubts) = (&self.visit, &self.shared().doubts);
         let before = doubts.load(Relaxed);
         self.is_unanswered.store(true, Relaxed);

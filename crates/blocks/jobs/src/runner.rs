@@ -11,7 +11,7 @@ use crate::{
     tables::{Claim, DUE, Due, Job, Missed},
 };
 use futures_util::future::join_all;
-use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, sandbox, within};
 use outrigger_work::{Limit, RETRY_DELAY, Slot, Slots, TimeUnit, Timers, planted::Bug, until_done};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -123,6 +123,7 @@ impl Jobs {
                 break;
             }
             runner.take_part(&stop.child_token(), &mut timers).await;
+            let _in_flight = sandbox::InFlight::new(runner.world(), "the start of jobs");
             // If the app is away, another process gets the slot meanwhile.
             unless(&stop, runner.world().sleep(RETRY_DELAY)).await;
         }

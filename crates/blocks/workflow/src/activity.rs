@@ -13,7 +13,7 @@ use crate::{
     turn::{failure, from_app, unnumbered_event},
     workers::{Disconnect, REFUSALS_MAX, Response, Sent, too_large},
 };
-use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_kernel::{Deadline, Mono, sandbox::InFlight, within};
 use outrigger_proto::workflows::{self as pb, HistoryEvent, history_event::EventType};
 use outrigger_server::observation::WatchedWork;
 use outrigger_work::planted::Bug;
@@ -170,6 +170,7 @@ impl Attempt {
     ) {
         let hub = Arc::clone(&self.hub);
         let world = hub.world();
+        let in_flight = InFlight::new(&**world, "the restart of an activity");
         world.sleep(Duration::from_millis(world.random() % STAGGER_MAX.as_millis() as u64)).await;
         let isolation = if interruptions >= ISOLATED_FROM {
             within(
@@ -186,6 +187,7 @@ impl Attempt {
         if instance.is_some_and(|it| it.state() == pb::OrchestrationStatus::Terminated) {
             return self.give_back();
         }
+        drop(in_flight);
         self.sent_at = world.mono();
         match hub.workers.send_activity(&mut ticket, request) {
             Some(sent) => self.wait(ticket, sent, isolation).await,
@@ -205,6 +207,7 @@ impl Attempt {
         isolation: Option<tokio::sync::MutexGuard<'_, ()>>,
     ) {
         let (world, name) = (&**self.hub.world(), &self.request.name);
+        let in_flight = InFlight::new(world, "an activity, or a step of a saga");
         let work = self.hub.observer.get().and_then(|it| it.watch_activity());
         let response = match self.hub.limits().activity_timeouts.get(name).copied() {
             None => self.response(&mut sent).await,
@@ -225,6 +228,7 @@ impl Attempt {
         };
         drop(ticket);
         drop(isolation);
+        drop(in_flight);
         if response.as_ref().is_some_and(|response| self.is_for_another(&sent, response)) {
             return self.give_back();
         }

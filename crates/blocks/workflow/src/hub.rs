@@ -144,7 +144,7 @@ impl Workflows {
             client: client.to_owned(),
             access: Access::default(),
             turns: Tracker::default(),
-            workers: Arc::new(Workers::new(space.world())),
+            workers: Arc::new(Workers::new(&**space.world())),
             app: app.to_owned(),
             ownership: Ownership::new(&space, app, lease),
             admission: Admission::default(),

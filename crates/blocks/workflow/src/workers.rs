@@ -10,7 +10,7 @@ use crate::{
     work_stream::WorkStream,
 };
 use bytes::Bytes;
-use outrigger_kernel::{World, sandbox};
+use outrigger_kernel::World;
 use outrigger_proto::workflows::{self as pb, workflow_action::WorkflowActionType};
 use prost::Message as _;
 use std::{
@@ -41,7 +41,6 @@ pub(crate) enum Kind {
 
 /// The workers of an app that are connected to this process.
 pub(crate) struct Workers {
-    world: Arc<dyn World>,
     state: Mutex<State>,
     /// Notified when capacity may have become free, or the set of workers has changed.
     changed: Notify,
@@ -87,7 +86,6 @@ struct InFlight {
     is_overdue: bool,
     response: oneshot::Sender<Response>,
     on_disconnect: Option<oneshot::Sender<Disconnect>>,
-    _counted: sandbox::InFlight,
 }
 
 /// A worker's response to a work item.
@@ -175,10 +173,10 @@ impl State {
 }
 
 impl Workers {
-    pub(crate) fn new(world: &Arc<dyn World>) -> Self {
+    pub(crate) fn new(world: &dyn World) -> Self {
         // Tokens differ from those before a restart, whose responses may still arrive.
         let state = Mutex::new(State { next: world.random() >> 1, ..State::default() });
-        Self { world: Arc::clone(world), state, changed: Notify::new() }
+        Self { state, changed: Notify::new() }
     }
 
     /// The number of connected workers.
@@ -312,7 +310,6 @@ impl Workers {
             is_overdue: false,
             response: responder,
             on_disconnect,
-            _counted: sandbox::InFlight::new(&*self.world, "a step of a workflow or saga"),
         };
         state.in_flight.insert(token, item);
         Some(Sent { workers: Arc::clone(self), token, worker, connection, response, disconnect })

@@ -63,7 +63,8 @@ impl Groups {
             }
         }
         let mut row = known.unwrap_or_default();
-        if moves {
+        // A test runtime does not wait for further members, since every test would have to wait with it.
+        if moves && self.space.world().sandbox().is_none() {
             if row.settled_ms <= now.0 {
                 row.burst_start_ms = now.0;
             }

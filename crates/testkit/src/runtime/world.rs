@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 /// An ordinary sleep up to this length is a pause within some work, such as the collection of a batch. Longer ones are timeouts
 /// and housekeeping.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 pub(super) struct TestWorld {
     /// The world of the proxies and the supervisors, whose tasks and sleeps do not count.

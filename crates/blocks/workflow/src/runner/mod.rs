@@ -46,7 +46,7 @@ use crate::{
     workers::Kind,
 };
 use load::{Inbox, Loaded, NewEvent};
-use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_kernel::{Deadline, Mono, sandbox::InFlight, within};
 use outrigger_keyspace::StoreFault;
 use start::Creating;
 use std::{
@@ -168,7 +168,9 @@ impl Runner {
             while let Ok(signal) = self.signals.try_recv() {
                 self.handle(*signal);
             }
+            let in_flight = InFlight::new(&**self.hub.world(), "a turn of a workflow");
             let next = self.step().await;
+            drop(in_flight);
             (self.reading, self.pace) = (None, None);
             match next {
                 Ok(Next::Again) => {}
