@@ -1,0 +1,145 @@
+"""Optimistic transactions, and those that happen once."""
+
+import inspect
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from outrigger import _ids, _receipts, _wire, _writes
+from outrigger._async.retries import AsyncRetries
+from outrigger._async.store import AsyncStore
+from outrigger._errors import Conflict, OutriggerError, Rejected
+from outrigger._models import Entry
+from outrigger._time import Duration
+from outrigger._values import T, convert, snapshot
+
+Operation = _wire.ExecuteStateTransactionOperationsItem
+
+
+class AsyncTransaction:
+    """Collects writes and events, which are committed together when its function returns.
+
+    A key that is read and then written is guarded: if someone else changes it meanwhile, the
+    function runs again. A key that is only read is not guarded; write it back if it has to be.
+    """
+
+    def __init__(self, store: AsyncStore, id: str | None) -> None:
+        self._store = store
+        self._id = id
+        self._reads: dict[str, Entry[Any] | None] = {}
+        self._writes: dict[str, Operation] = {}
+        self._events: list[Operation] = []
+        self._is_open = True
+
+    async def get(self, key: str, kind: type[T] | None = None) -> T | None:
+        """The value of `key` after the transaction's own writes, or `None` if it is absent."""
+        self._check_open()
+        if key not in self._writes and key not in self._reads:
+            # Of concurrent reads, all must return the value whose etag is the guard.
+            self._reads.setdefault(key, await self._store.read(key))
+        if write := self._writes.get(key):
+            item = write["request"]
+            return convert(snapshot(item["value"]), kind) if "value" in item else None
+        found = self._reads[key]
+        return convert(snapshot(found.value), kind) if found else None
+
+    def put(self, key: str, value: object, *, ttl: Duration | None = None) -> None:
+        """Saves `value`, as it is now, with the commit."""
+        self._check_open()
+        self._writes[key] = {"operation": "upsert", "request": _writes.item(key, value, ttl)}
+
+    def delete(self, key: str) -> None:
+        """Deletes `key` with the commit."""
+        self._check_open()
+        self._writes[key] = {"operation": "delete", "request": {"key": key}}
+
+    def publish(
+        self,
+        topic: str,
+        data: object,
+        *,
+        partition_key: str | None = None,
+        delay: Duration | None = None,
+        pubsub: str | None = None,
+    ) -> None:
+        """Publishes an event if, and only if, the transaction commits."""
+        self._check_open()
+        item = _writes.item(topic, data)
+        item["metadata"] = _writes.event_metadata(partition_key, delay)
+        item["metadata"]["pubsubName"] = pubsub or self._store.pubsub
+        self._events.append({"operation": "publish", "request": item})
+
+    def key(self, name: str) -> str:
+        """An idempotency key for the outgoing call `name`, which is the same in every attempt."""
+        if self._id is None:
+            raise RuntimeError("tx.key needs a transaction with an id: use once")
+        return _ids.derive(self._id, name)
+
+    def _check_open(self) -> None:
+        if not self._is_open:
+            raise RuntimeError("the transaction has ended: use it only inside its function")
+
+    def _discard(self) -> None:
+        self._writes.clear()
+        self._events.clear()
+
+    async def _commit(self) -> bool:
+        """Returns false if another attempt with the same id has committed instead."""
+        for key, found in self._reads.items():
+            if key in self._writes:
+                self._writes[key]["request"] |= _writes.guard(found.etag if found else None)
+        body: _wire.ExecuteStateTransactionBody = {
+            "operations": [*self._writes.values(), *self._events],
+            # A store with an outbox would otherwise publish every write, and the receipt.
+            "metadata": {"outbox.skip": "true", **self._store.metadata()},
+        }
+        if self._id is not None:
+            body["metadata"]["inboxId"] = self._id
+        elif not body["operations"]:
+            return True
+        response = await self._store.send(_wire.execute_state_transaction(self._store.name), body)
+        return "outrigger-already-done" not in response.headers
+
+
+async def transact(
+    store: AsyncStore, id: str | None, work: Callable[[AsyncTransaction], Awaitable[T]]
+) -> tuple[T, bool]:
+    """Runs `work` until it has no conflict. Returns its result, and whether that was committed."""
+    retries = AsyncRetries()
+    while True:
+        tx = AsyncTransaction(store, id)
+        try:
+            result = await work(tx)
+        finally:
+            tx._is_open = False
+        if inspect.isawaitable(result):
+            raise TypeError("the function of a transaction returned a coroutine that has not run")
+        try:
+            return result, await tx._commit()
+        except Conflict as conflict:
+            await retries.pause_or_raise(conflict)
+
+
+async def transact_once(
+    store: AsyncStore, id: str, work: Callable[[AsyncTransaction], Awaitable[object]]
+) -> Any:
+    """Commits `work` with a receipt. Every attempt ends with the outcome in the one receipt."""
+    key = _receipts.PREFIX + _writes.required(id, "the id")
+
+    async def with_receipt(tx: AsyncTransaction) -> _receipts.Receipt:
+        try:
+            receipt = _receipts.of_result(await work(tx))
+        except Rejected as refusal:
+            # A refusal is committed too, so that no other attempt can succeed after it.
+            tx._discard()
+            receipt = _receipts.of_refusal(refusal)
+        tx.put(key, receipt, ttl=_receipts.lifetime(id, store.key_lifetime))
+        return receipt
+
+    if first := await store.read(key):
+        return _receipts.outcome(first.value)
+    receipt, is_committed = await transact(store, id, with_receipt)
+    if is_committed:
+        return _receipts.outcome(receipt)
+    if first := await store.read(key):
+        return _receipts.outcome(first.value)
+    raise OutriggerError(f"{id!r} was already done, but its outcome is unknown: {key!r} is missing")

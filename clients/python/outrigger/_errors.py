@@ -1,0 +1,58 @@
+"""The errors of the library."""
+
+from typing import Any
+
+
+class OutriggerError(Exception):
+    """The base of all errors.
+
+    `code` is the runtime's `errorCode`, and `status` the HTTP status, where there is one.
+    If a write fails without a status or with a 5xx, it may have happened nevertheless.
+    """
+
+    def __init__(self, message: str, *, code: str | None = None, status: int | None = None) -> None:
+        super().__init__(message)
+        self.message = message
+        self.code = code
+        self.status = status
+
+
+class Conflict(OutriggerError):
+    """Another writer came first. Nothing was changed."""
+
+
+class TimedOut(OutriggerError):
+    """A timeout or the deadline has passed. What was waited for may still happen."""
+
+
+class LockLost(OutriggerError):
+    """The lock may have another holder by now."""
+
+
+class LockTimeout(OutriggerError):
+    """The lock did not become free in time."""
+
+
+class SagaFailed(OutriggerError):
+    """The saga was compensated or terminated. `message` is the reason."""
+
+
+class CallFailed(OutriggerError):
+    """A call got a `status` other than 2xx. `body` is the JSON or text of the response."""
+
+    def __init__(
+        self, message: str, *, code: str | None = None, status: int | None = None, body: Any = None
+    ) -> None:
+        super().__init__(message, code=code, status=status)
+        self.body = body
+
+
+class Rejected(OutriggerError):
+    """Raise this to refuse a request for a business reason. The transaction has no effect."""
+
+    status: int
+
+    def __init__(self, message: str, status: int = 422) -> None:
+        if not 400 <= status < 500:
+            raise ValueError(f"a refusal needs a 4xx status, not {status}")
+        super().__init__(message, status=status)

@@ -1,0 +1,87 @@
+"""The records that both clients take and return."""
+
+from base64 import b64decode
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Generic
+
+from outrigger._values import T, convert, snapshot
+
+
+@dataclass(frozen=True)
+class Entry(Generic[T]):
+    """A key of a state store with its value. `etag` is empty if the store has no etags."""
+
+    key: str
+    value: T
+    etag: str
+
+
+@dataclass(frozen=True)
+class Event:
+    """A CloudEvent. `attributes` is its whole envelope."""
+
+    attributes: Mapping[str, Any]
+
+    def data_as(self, kind: type[T] | None) -> T:
+        """The payload as a dataclass, a pydantic model or another type."""
+        return convert(self.data, kind)
+
+    @property
+    def data(self) -> Any:
+        """A copy of the payload: plain JSON, or bytes if it is binary."""
+        if "data_base64" in self.attributes:
+            return b64decode(self.attributes["data_base64"])
+        return snapshot(self.attributes.get("data"))
+
+    @property
+    def id(self) -> str:
+        """The same in all deliveries of the event."""
+        return str(self.attributes["id"])
+
+    @property
+    def type(self) -> str:
+        """What has happened, such as `deposited`."""
+        return str(self.attributes["type"])
+
+
+class StreamEvent(Event):
+    """An event of a stream."""
+
+    @property
+    def stream(self) -> str:
+        """The id of its stream."""
+        return str(self.attributes["subject"])
+
+    @property
+    def version(self) -> int:
+        """Its number in the stream, from 1."""
+        return int(self.attributes["streamversion"])
+
+
+@dataclass(frozen=True)
+class NewEvent:
+    """An event to append. With an `id` that is unique in the stream, a retry is harmless."""
+
+    type: str
+    data: object = None
+    id: str | None = None
+
+
+@dataclass(frozen=True)
+class Appended:
+    """The `version` of the last appended event in its stream, and its `position` in the topic."""
+
+    version: int
+    position: str
+
+
+@dataclass(frozen=True)
+class SagaStatus:
+    """An instance of a saga. It ends with the `status` `COMPLETED`, `FAILED` or `TERMINATED`."""
+
+    id: str
+    name: str
+    status: str
+    output: Any
+    reason: str | None

@@ -1,0 +1,1 @@
+"""The apps that `clients/scenarios` drives."""

@@ -1,0 +1,87 @@
+"""What is particular to FastAPI."""
+
+from collections.abc import Iterator
+from typing import Annotated
+
+import pytest
+from fastapi import Depends, FastAPI, HTTPException
+from fastapi.testclient import TestClient
+
+from outrigger import Event, Rejected, Transaction
+from outrigger.fastapi import Outrigger
+from outrigger.testing import Runtime
+
+pytestmark = pytest.mark.outrigger(stubs=["shop"])
+
+INBOX_ID = {"outrigger-inbox-id": "1"}
+
+
+@pytest.fixture
+def app() -> FastAPI:
+    return FastAPI()
+
+
+@pytest.fixture
+def outrigger(app: FastAPI, runtime: Runtime) -> Iterator[Outrigger]:
+    adapter = Outrigger(app, endpoint=runtime.endpoint)
+    with adapter.client:
+        yield adapter
+
+
+def test_each_attempt_gets_the_original_body(app: FastAPI, outrigger: Outrigger) -> None:
+    seen: list[int] = []
+
+    @app.post("/")
+    @outrigger.once
+    def add_fee(
+        order: dict[str, int], log: Annotated[list[int], Depends(lambda: seen)], tx: Transaction
+    ) -> None:
+        order["cents"] += 1
+        log.append(order["cents"])
+        if tx.get("order") is None:
+            outrigger.client.state.put("order", "a conflict")
+        tx.put("order", order)
+
+    assert TestClient(app).post("/", json={"cents": 5}, headers=INBOX_ID).status_code == 200
+    assert seen == [6, 6]
+
+
+def test_only_a_final_http_exception_is_recorded(app: FastAPI, outrigger: Outrigger) -> None:
+    statuses = iter([503, 429, 402, 400])
+
+    @app.post("/")
+    @outrigger.once
+    def refuse(tx: Transaction) -> None:
+        raise HTTPException(next(statuses))
+
+    responses = [TestClient(app).post("/", headers=INBOX_ID) for _ in range(4)]
+    assert [it.status_code for it in responses] == [503, 429, 402, 402]
+
+
+def test_an_error_of_the_library_is_never_a_4xx(app: FastAPI, outrigger: Outrigger) -> None:
+    app.get("/")(lambda: outrigger.client.using("missing").state.get("key"))
+    response = TestClient(app).get("/")
+    assert (response.status_code, response.json()["code"]) == (500, "ERR_STATE_STORE_NOT_FOUND")
+
+
+def test_only_rejected_drops_an_event(app: FastAPI, outrigger: Outrigger) -> None:
+    app.post("/{anything:path}")(lambda: "a catch-all route")
+
+    @outrigger.subscribe("orders/{odd}")
+    def handle(cents: int, tx: Transaction, event: Event) -> None:
+        raise Rejected("no") if event.id == "rejected" else HTTPException(404)
+
+    http = TestClient(app)
+    [subscription] = http.get("/dapr/subscribe").json()
+    for id, status in [("rejected", "DROP"), ("failed", "RETRY")]:
+        assert (
+            http.post(subscription["route"], json={"id": id, "data": 5}).json()["status"] == status
+        )
+
+
+def test_the_wrong_kind_of_transaction_is_refused_at_once(outrigger: Outrigger) -> None:
+    async def handle(tx: Transaction) -> None:
+        tx.delete("key")
+
+    with pytest.raises(TypeError, match="tx: AsyncTransaction"):
+        outrigger.once(handle)
