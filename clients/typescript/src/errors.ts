@@ -1,0 +1,77 @@
+const DEFAULT_REJECTION_STATUS = 422;
+
+interface Details {
+  code?: string;
+  status?: number;
+  cause?: unknown;
+}
+
+/** The base of this library's errors. After one without a 4xx status, a write may have happened. */
+export class OutriggerError extends Error {
+  override name = "OutriggerError";
+  /** The runtime's `errorCode`, if it gave one. */
+  readonly code: string | undefined;
+  /** The HTTP status, if there was a response. */
+  readonly status: number | undefined;
+
+  constructor(message: string, details: Details = {}) {
+    super(message, details);
+    this.code = details.code;
+    this.status = details.status;
+  }
+}
+
+/** Another writer came first. Nothing was changed. */
+export class Conflict extends OutriggerError {
+  override name = "Conflict";
+}
+
+/** The lock may have another holder by now. */
+export class LockLost extends OutriggerError {
+  override name = "LockLost";
+}
+
+/** The lock did not become free in time. */
+export class LockTimeout extends OutriggerError {
+  override name = "LockTimeout";
+}
+
+/** A saga was compensated or terminated. */
+export class SagaFailed extends OutriggerError {
+  override name = "SagaFailed";
+
+  constructor(
+    readonly id: string,
+    readonly reason: string,
+  ) {
+    super(`the saga ${id} failed: ${reason}`);
+  }
+}
+
+/** A call got a status other than 2xx. `body` is the response's JSON, or else its text. */
+export class CallFailed extends OutriggerError {
+  override name = "CallFailed";
+  declare readonly status: number;
+
+  constructor(
+    message: string,
+    readonly body: unknown,
+    details: Details & { status: number },
+  ) {
+    super(message, details);
+  }
+}
+
+/** Throw this to refuse a request or an event for good. Its transaction then has no effect. */
+export class Rejected extends OutriggerError {
+  override name = "Rejected";
+  declare readonly status: number;
+
+  constructor(message: string, status: number = DEFAULT_REJECTION_STATUS) {
+    super(message, { status });
+    // A caller would take any other status for a success, or for a reason to retry.
+    if (!Number.isInteger(status) || status < 400 || status > 499) {
+      throw new RangeError(`a refusal needs a 4xx status, not ${status}`);
+    }
+  }
+}

@@ -1,0 +1,159 @@
+import { createServer, type Server } from "node:http";
+import type { ErrorRequestHandler, Express, Request, RequestHandler, Response } from "express";
+import { Client } from "./client.js";
+import { SAGA_HEADER } from "./context.js";
+import { Deliveries, type Outcome, type Projection, type Subscriber } from "./deliveries.js";
+import { identity } from "./digest.js";
+import { OutriggerError, Rejected } from "./errors.js";
+import type { CloudEvent } from "./events.js";
+import { checkToken, parseBody, passContext, sendError, sendJson } from "./middleware.js";
+import type { Transaction } from "./transaction.js";
+
+export { type Projection, sendJson, type Subscriber };
+
+const INBOX_HEADER = "outrigger-inbox-id";
+/** Room for an envelope around the 4 MiB that the runtime accepts by default. */
+const DEFAULT_BODY_LIMIT = "16mb";
+const NEEDS_KEY =
+  "send this request through the runtime with the header Idempotency-Key, and switch idempotency " +
+  "keys on for this app (spec.idempotency in its Configuration, or --idempotency-keys)";
+
+export interface ServiceOptions {
+  /** By default a client for the runtime in the environment. */
+  client?: Client;
+  /** The largest JSON body, in bytes or such as `16mb`, the default. */
+  bodyLimit?: number | string;
+  /** Gets each error that becomes a 500. By default it is written to standard error. */
+  onError?: (error: unknown, request: Request) => void;
+}
+
+export interface SubscribeOptions {
+  /** By default the client's broker. */
+  pubsub?: string;
+  /** Gets the events that are rejected, or that have used up their retries. */
+  deadLetterTopic?: string;
+}
+
+/** Handles a request, and returns the response's JSON. The type of `body` is not checked. */
+export type OnceHandler<T> = (body: T, tx: Transaction, request: Request) => unknown;
+
+/**
+ * Connects an Express app to its runtime. Create it before you add routes: for all later routes it
+ * checks `APP_API_TOKEN`, parses JSON, and passes the trace and the deadline on to every client.
+ */
+export class Service {
+  readonly client: Client;
+  readonly #onError: NonNullable<ServiceOptions["onError"]>;
+  /** By route. */
+  readonly #subscriptions = new Map<string, object>();
+
+  constructor(
+    private readonly app: Express,
+    options: ServiceOptions = {},
+  ) {
+    this.client = options.client ?? new Client();
+    this.#onError = options.onError ?? logError;
+    if (process.env.APP_API_TOKEN) app.use(checkToken(process.env.APP_API_TOKEN));
+    app.use(passContext, parseBody(options.bodyLimit ?? DEFAULT_BODY_LIMIT));
+    app.get("/dapr/subscribe", (_request, response) => {
+      sendJson(response, [...this.#subscriptions.values()]);
+    });
+  }
+
+  /**
+   * A route handler whose effect happens once for each `Idempotency-Key`. `Rejected` becomes its
+   * 4xx. Any other error becomes a 500, after which the caller retries with the same key.
+   */
+  once<T = unknown>(handler: OnceHandler<T>): RequestHandler {
+    return async (request, response) => {
+      const id = request.get(INBOX_HEADER);
+      if (!id) {
+        // A saga would take a 4xx for a refusal of its step.
+        sendError(response, request.get(SAGA_HEADER) ? 500 : 400, NEEDS_KEY);
+        return;
+      }
+      try {
+        sendJson(
+          response,
+          await this.client.once(id, (tx) => handler(request.body as T, tx, request)),
+        );
+      } catch (error) {
+        this.#refuseOrFail(error, request, response);
+      }
+    };
+  }
+
+  /** Applies each event of a topic once. `Rejected` drops the event; any other error redelivers it. */
+  subscribe<T = unknown>(
+    topic: string,
+    handler: Subscriber<T>,
+    options: SubscribeOptions = {},
+  ): void {
+    this.#serve<T>(topic, options, (deliveries, event) => deliveries.toSubscriber(event, handler));
+  }
+
+  /**
+   * Applies each event of a topic of streams once and in order. Any error holds up the stream, so
+   * ignore the types that you do not need. Before a rebuild, delete the view and the `inbox:` keys.
+   */
+  project<T = unknown>(
+    topic: string,
+    handler: Projection<T>,
+    options: Pick<SubscribeOptions, "pubsub"> = {},
+  ): void {
+    this.#serve<T>(topic, options, (deliveries, event) => deliveries.toProjection(event, handler));
+  }
+
+  /**
+   * Responds to this library's errors in plain routes. Express would use their `status`, and so pass
+   * off a callee's 404 as this app's refusal. `listen` adds it; otherwise add it after your routes.
+   */
+  readonly errors: ErrorRequestHandler = (error: unknown, request, response, next) => {
+    if (error instanceof OutriggerError && !response.headersSent)
+      this.#refuseOrFail(error, request, response);
+    else next(error);
+  };
+
+  /** Listens on 127.0.0.1 at `APP_PORT`, or without it at a free port, which the runtime finds. */
+  listen(): Server {
+    const server = createServer(this.app.use(this.errors));
+    // Only the runtime closes idle connections, so that no call meets one that is closing.
+    server.keepAliveTimeout = 0;
+    return server.listen(Number(process.env.APP_PORT ?? 0), "127.0.0.1");
+  }
+
+  #serve<T>(
+    topic: string,
+    { pubsub = this.client.scope.pubsub, deadLetterTopic }: SubscribeOptions,
+    deliver: (deliveries: Deliveries, event: CloudEvent<T>) => Promise<Outcome>,
+  ): void {
+    // No gateway serves /dapr. The digest keeps a topic's characters out of Express's path syntax.
+    const route = `/dapr/events/${identity(pubsub, topic)}`;
+    if (this.#subscriptions.has(route))
+      throw new OutriggerError(`the topic ${topic} already has a handler`);
+    this.#subscriptions.set(route, { pubsubname: pubsub, topic, route, deadLetterTopic });
+    const deliveries = new Deliveries(this.client, pubsub, topic);
+    this.app.post(route, async (request, response) => {
+      try {
+        sendJson(response, { status: await deliver(deliveries, request.body as CloudEvent<T>) });
+      } catch (error) {
+        // Only the runtime reads this response, and shows its message to the operator.
+        sendError(response, 500, String(error));
+        this.#onError(error, request);
+      }
+    });
+  }
+
+  #refuseOrFail(error: unknown, request: Request, response: Response): void {
+    if (error instanceof Rejected) {
+      sendError(response, error.status, error.message);
+      return;
+    }
+    sendError(response, 500, "the request failed, and may have had its effect");
+    this.#onError(error, request);
+  }
+}
+
+function logError(error: unknown, request: Request): void {
+  console.error("%s %s failed:", request.method, request.path, error);
+}

@@ -1,0 +1,19 @@
+export { type CallOptions, Client, type ClientOptions, type Components } from "./client.js";
+export type { Counters } from "./counters.js";
+export {
+  CallFailed,
+  Conflict,
+  LockLost,
+  LockTimeout,
+  OutriggerError,
+  Rejected,
+  SagaFailed,
+} from "./errors.js";
+export type { CloudEvent, PublishOptions } from "./events.js";
+export { parseJson, stringifyJson } from "./json.js";
+export type { Lock, LockOptions } from "./lock.js";
+export type { Sagas, SagaStatus, StartOptions, WaitOptions } from "./sagas.js";
+export type { Entry, Lifetime, PutOptions, Query, State } from "./state.js";
+export type { OnPending } from "./store.js";
+export type { Appended, Fold, NewEvent, Stream, StreamEvent } from "./stream.js";
+export type { Transaction, Work } from "./transaction.js";

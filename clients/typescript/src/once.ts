@@ -1,0 +1,92 @@
+// Transactions that happen once. The runtime's inbox mark refuses a second commit, and a receipt in
+// the same commit tells a duplicate what the first outcome was.
+
+import { OutriggerError, Rejected } from "./errors.js";
+import { parseJson, stringifyJson } from "./json.js";
+import { RECEIPT_PREFIX } from "./keys.js";
+import { retryConflicts } from "./retry.js";
+import { lifetimeMetadata } from "./state.js";
+import type { Operation } from "./store.js";
+import { Attempt, type Scope, type Work } from "./transaction.js";
+
+const DAY_SECONDS = 86_400;
+const INBOX_SECONDS = 7 * DAY_SECONDS;
+const MAX_KEY_LIFETIME_SECONDS = 366 * DAY_SECONDS;
+/** The mark of such an id lasts as long as its idempotency key, if that is longer than a week. */
+const CALL_ID_PREFIX = "outrigger-call-";
+
+export interface OnceScope extends Scope {
+  keyLifetimeSeconds?: number;
+}
+
+interface Receipt {
+  result?: unknown;
+  rejected?: { status: number; message: string };
+}
+
+interface Decision {
+  receipt: Receipt;
+  /** Absent if the receipt is already stored. */
+  operations?: Operation[];
+}
+
+export async function once<T>(scope: OnceScope, id: string, work: Work<T>): Promise<T> {
+  // The runtime takes an empty inbox id for none.
+  if (!id) throw new RangeError("once needs an id");
+  const { result, rejected } = await retryConflicts(
+    () => decide(scope, id, work),
+    (decision) => commit(scope, id, decision),
+  );
+  if (rejected) throw new Rejected(rejected.message, rejected.status);
+  return result as T;
+}
+
+async function decide(scope: Scope, id: string, work: Work<unknown>): Promise<Decision> {
+  const receipt = await storedReceipt(scope, id);
+  if (receipt) return { receipt };
+  try {
+    const { result, operations } = await new Attempt(scope, id).run(work);
+    // The first caller gets the result in the same form as a duplicate does.
+    return { receipt: { result: parseJson(stringifyJson(result)) }, operations };
+  } catch (error) {
+    if (!(error instanceof Rejected)) throw error;
+    // A refusal is committed too, so that no other attempt can succeed after it was given.
+    return {
+      receipt: { rejected: { status: error.status, message: error.message } },
+      operations: [],
+    };
+  }
+}
+
+async function commit(
+  scope: OnceScope,
+  id: string,
+  { receipt, operations }: Decision,
+): Promise<Receipt> {
+  if (!operations) return receipt;
+  const metadata = lifetimeMetadata(receiptSeconds(scope, id));
+  const request = { key: RECEIPT_PREFIX + id, value: receipt, metadata };
+  if (await scope.store.commit([...operations, { operation: "upsert", request }], id))
+    return receipt;
+  const first = await storedReceipt(scope, id);
+  if (!first)
+    throw new OutriggerError(
+      `${id} was handled before, but its outcome is unknown: it has no receipt`,
+    );
+  return first;
+}
+
+async function storedReceipt({ store }: Scope, id: string): Promise<Receipt | undefined> {
+  const read = await store.read(RECEIPT_PREFIX + id, "strong");
+  return read && (parseJson(read.text) as Receipt);
+}
+
+/** A day longer than the inbox mark and the idempotency key. */
+function receiptSeconds(
+  { keyLifetimeSeconds = MAX_KEY_LIFETIME_SECONDS }: OnceScope,
+  id: string,
+): number {
+  return (
+    Math.max(INBOX_SECONDS, id.startsWith(CALL_ID_PREFIX) ? keyLifetimeSeconds : 0) + DAY_SECONDS
+  );
+}

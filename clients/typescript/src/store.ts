@@ -1,0 +1,73 @@
+// The requests to one state store, which state, counters and transactions share.
+
+import { served } from "./context.js";
+import { OutriggerError } from "./errors.js";
+import * as api from "./generated.js";
+import { asQuery, type Fields, type Route, strings } from "./route.js";
+import { NO_CONTENT, type Reply, type RequestOptions, type Transport } from "./transport.js";
+
+export const FIRST_WRITE = { concurrency: "first-write" };
+
+export type Operation = NonNullable<api.ExecuteStateTransactionBody["operations"]>[number];
+
+/** What a request does about a key that another saga has marked as pending. */
+export type OnPending = "proceed" | "fail" | "wait";
+
+/** Sends a request under a lock, and gives it the value for `If-Fence`. */
+export type Fence = (send: (ifFence: string) => Promise<Reply>) => Promise<Reply>;
+
+export interface Stored {
+  text: string;
+  etag: string | undefined;
+}
+
+export class Store {
+  constructor(
+    readonly transport: Transport,
+    readonly name: string,
+    private readonly onPending?: OnPending,
+    private readonly fence?: Fence,
+  ) {}
+
+  fencedBy(fence: Fence): Store {
+    return new Store(this.transport, this.name, this.onPending, fence);
+  }
+
+  /** The metadata for semantic locks: a saga's step is not held up by that saga's own marks. */
+  metadata(): Fields {
+    return { onPending: this.onPending, sagaId: served.getStore()?.sagaId };
+  }
+
+  /** A strong read bypasses caches, which a read that decides about a write must do. */
+  async read(key: string, consistency?: "strong"): Promise<Stored | undefined> {
+    const query = { consistency, ...asQuery(this.metadata()) };
+    const reply = await this.transport.send(api.getState(this.name, key), { query });
+    return reply.status === NO_CONTENT ? undefined : { text: reply.text, etag: reply.headers.etag };
+  }
+
+  write(route: Route, options: RequestOptions): Promise<Reply> {
+    const send = (ifFence?: string) =>
+      this.transport.send(route, {
+        ...options,
+        headers: { ...options.headers, "if-fence": ifFence },
+      });
+    return this.fence ? this.fence(send) : send();
+  }
+
+  /** Returns false if the inbox id was committed before, so that nothing has changed. */
+  async commit(operations: Operation[], inboxId?: string): Promise<boolean> {
+    const body: api.ExecuteStateTransactionBody = {
+      operations,
+      metadata: strings({ ...this.metadata(), inboxId, "outbox.skip": true }),
+    };
+    const reply = await this.write(api.executeStateTransaction(this.name), { body });
+    return !("outrigger-already-done" in reply.headers);
+  }
+}
+
+/** The condition that a key is still as it was read. */
+export function unchanged(key: string, read: Stored | undefined): api.SaveStateItem {
+  if (read && !read.etag)
+    throw new OutriggerError(`${key} cannot be updated safely: its store has no etags`);
+  return { etag: read?.etag, options: FIRST_WRITE };
+}

@@ -1,0 +1,63 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import type { AddressInfo } from "node:net";
+import { test } from "node:test";
+import express from "express";
+import { Rejected } from "outrigger-client";
+import { Service } from "outrigger-client/express";
+import { withRuntime } from "outrigger-client/testing";
+
+async function serving(service: Service, use: (url: string) => Promise<void>): Promise<void> {
+  const server = service.listen();
+  await once(server, "listening");
+  await use(`http://127.0.0.1:${(server.address() as AddressInfo).port}`).finally(() =>
+    server.close(),
+  );
+}
+
+const post = (url: string, body: string) =>
+  fetch(url, {
+    method: "POST",
+    body,
+    headers: { "content-type": "application/json", "outrigger-inbox-id": "1" },
+  });
+
+test(
+  "a callee's 4xx does not pass for this app's refusal",
+  withRuntime(async (runtime) => {
+    await runtime.stub("bank", "/pay", { status: 404 });
+    const app = express();
+    const service = new Service(app, { client: runtime.client, onError: () => undefined });
+    const pay = () => runtime.client.call("bank", "/pay");
+    app.post("/once", service.once(pay)).post("/plain", pay);
+    await serving(service, async (url) => {
+      assert.equal((await post(`${url}/once`, "{}")).status, 500);
+      assert.equal((await post(`${url}/plain`, "{}")).status, 500);
+      assert.equal((await post(`${url}/once`, "{")).status, 400);
+    });
+  }),
+);
+
+test(
+  "a rejected event is dropped",
+  withRuntime(async ({ client }) => {
+    const service = new Service(express(), { client });
+    service.subscribe("a/:b", () => Promise.reject(new Rejected("no")));
+    await serving(service, async (url) => {
+      const [{ route }] = (await (await fetch(`${url}/dapr/subscribe`)).json()) as [
+        { route: string },
+      ];
+      const response = await post(url + route, '{"id":"1","source":"till"}');
+      assert.deepEqual(await response.json(), { status: "DROP" });
+    });
+  }),
+);
+
+test("a body that express.json has rounded reaches no handler", async () => {
+  const errors: unknown[] = [];
+  const service = new Service(express().use(express.json()), { onError: (it) => errors.push(it) });
+  await serving(service, async (url) => {
+    assert.equal((await post(url, "{}")).status, 500);
+  });
+  assert.match(String(errors[0]), /remove express\.json/);
+});
