@@ -1,0 +1,111 @@
+package outrigger
+
+import (
+	"context"
+	"log/slog"
+
+	"outrigger.dev/outrigger.git/clients/go/internal/wire"
+)
+
+const (
+	eventRoutes = "/outrigger/events/"
+	inboxPrefix = "inbox:"
+
+	verdictSuccess = "SUCCESS"
+	verdictDrop    = "DROP"
+)
+
+type subscription struct {
+	PubSub          string `json:"pubsubname"`
+	Topic           string `json:"topic"`
+	Route           string `json:"route"`
+	DeadLetterTopic string `json:"deadLetterTopic,omitempty"`
+}
+
+// SubscribeOption changes a subscription.
+type SubscribeOption func(*subscription)
+
+// FromPubSub subscribes at another broker than the client's default.
+func FromPubSub(name string) SubscribeOption {
+	return func(s *subscription) { s.PubSub = name }
+}
+
+// WithDeadLetterTopic names the topic for events that are rejected or keep failing.
+func WithDeadLetterTopic(topic string) SubscribeOption {
+	return func(s *subscription) { s.DeadLetterTopic = topic }
+}
+
+// Subscribe handles each event of a topic in [Once], so a duplicate within a week has no effect.
+// After an error, the event is delivered again, also if its data does not fit D. [Reject] drops the event.
+// A second subscription to the same topic panics.
+func Subscribe[D any](app *App, topic string, handler func(context.Context, *Tx, Event[D]) error, options ...SubscribeOption) {
+	app.subscribe(topic, options, func(ctx context.Context, id string, raw envelope) (string, error) {
+		_, err := app.state.once(ctx, id, inboxLifetime, func(tx *Tx) (any, error) {
+			event, err := decodeEvent[D](raw)
+			if err != nil {
+				return nil, err
+			}
+			return nil, handler(ctx, tx, event.Event)
+		})
+		if rejected := rejectionIn(err); rejected != nil {
+			slog.WarnContext(ctx, "outrigger: an event was rejected", "topic", topic, "id", raw.ID, "reason", rejected.Message)
+			return verdictDrop, nil
+		}
+		return verdictSuccess, err
+	})
+}
+
+// Project keeps a view of the streams of a topic. The handler gets the events of each stream in order,
+// including [StreamDeleted], and each event has its effect once. Any error, even [Reject], holds up the
+// stream until a retry succeeds.
+//
+// Before `outrigger stream rebuild`, delete the view and the keys that begin with "inbox:".
+func Project[D any](app *App, topic string, handler func(context.Context, *Tx, StreamEvent[D]) error, options ...SubscribeOption) {
+	app.subscribe(topic, options, func(ctx context.Context, id string, raw envelope) (string, error) {
+		// The inbox mark is the only record. A receipt would outlive a rebuild, and suppress its events.
+		mark, err := app.state.readLatest(ctx, inboxPrefix+id)
+		if err != nil || mark.Found {
+			return verdictSuccess, err
+		}
+		return transact(ctx, app.state, id, func(ctx context.Context, tx *Tx) (string, error) {
+			event, err := decodeEvent[D](raw)
+			if err != nil {
+				return "", err
+			}
+			return verdictSuccess, handler(ctx, tx, event)
+		})
+	})
+}
+
+func (a *App) subscribe(topic string, options []SubscribeOption, deliver func(context.Context, string, envelope) (string, error)) {
+	s := subscription{PubSub: a.state.client.config.PubSub, Topic: topic}
+	for _, apply := range options {
+		apply(&s)
+	}
+	s.Route = eventRoutes + routeSegment(s.PubSub) + "/" + routeSegment(topic)
+	a.subscriptions = append(a.subscriptions, s)
+	a.mux.HandleFunc("POST "+s.Route, withBody(func(ctx context.Context, body []byte) (any, error) {
+		event, err := parseEnvelope(body)
+		if err != nil {
+			return nil, err
+		}
+		appID, err := a.appID(ctx)
+		if err != nil {
+			return nil, err
+		}
+		// Apps can share a store, and an event's id is unique only within its source or its stream.
+		verdict, err := deliver(ctx, identity(appID, s.PubSub, topic, event.Source, event.Subject, event.ID), event)
+		if err != nil {
+			return nil, errorf("the event %q of %q: %w", event.ID, topic, err)
+		}
+		return map[string]string{"status": verdict}, nil
+	}))
+}
+
+// routeSegment avoids escapes in a route. If anything on the way decoded one, the 404 would drop the event.
+func routeSegment(name string) string {
+	if wire.Escape(name) == name {
+		return name
+	}
+	return digest(name)
+}

@@ -1,0 +1,30 @@
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: pubsub}
+spec:
+  type: pubsub.outrigger
+  version: v1
+  metadata:
+    - {name: streams, value: ledger}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: statestore}
+spec: {type: state.outrigger, version: v1}
+---
+apiVersion: outrigger.dev/v1
+kind: Saga
+metadata: {name: approval}
+spec:
+  steps:
+    - {name: approve, wait: {signal: approved}}
+---
+apiVersion: outrigger.dev/v1
+kind: Saga
+metadata: {name: reserve}
+spec:
+  steps:
+    - name: reserve
+      locks: {store: statestore, keys: [stock]}
+      call: {app: shop, path: /reserve}
+  output: ${steps.reserve}
