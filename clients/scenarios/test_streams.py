@@ -59,7 +59,7 @@ def test_a_projection_is_rebuilt_as_the_manual_says(shop: Shop, name: str) -> No
     for cents in [5, 2]:
         shop.post("/book", stream=name, cents=cents).ok()
     shop.finish()
-    for prefix in ["balance/", "inbox:"]:
+    for prefix in ["balance/", "inbox:projection:"]:
         page = shop.api("GET", f"/v1.0-alpha1/state/statestore?prefix={prefix}&limit=1000")
         for item in page["items"]:
             shop.api("DELETE", f"/v1.0/state/statestore/{segment(item['key'])}")

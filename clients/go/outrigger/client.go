@@ -21,8 +21,6 @@ const (
 	loopback       = "127.0.0.1"
 	defaultPort    = "3500"
 	defaultTimeout = time.Minute
-	day            = 24 * time.Hour
-	maxKeyLifetime = 366 * day
 
 	maxIdleConnections    = 128
 	idleConnectionTimeout = 30 * time.Second
@@ -40,9 +38,6 @@ type Config struct {
 	StateStore, PubSub, LockStore string
 	// Timeout limits a request or a wait whose context has no deadline. The default is a minute.
 	Timeout time.Duration
-	// KeyLifetime is the app's setting idempotency.lifetime, which the receipts of [Once] must outlive.
-	// The default is a year, the most that the runtime allows. Set it to keep fewer receipts.
-	KeyLifetime time.Duration
 }
 
 // Client talks to one runtime. It is safe for concurrent use, and keeps its connections alive.
@@ -65,7 +60,6 @@ func NewClient(config Config) *Client {
 	config.PubSub = cmp.Or(config.PubSub, "pubsub")
 	config.LockStore = cmp.Or(config.LockStore, "lockstore")
 	config.Timeout = cmp.Or(config.Timeout, defaultTimeout)
-	config.KeyLifetime = cmp.Or(config.KeyLifetime, maxKeyLifetime)
 	return &Client{config, &http.Transport{
 		MaxIdleConnsPerHost: maxIdleConnections,
 		IdleConnTimeout:     idleConnectionTimeout,

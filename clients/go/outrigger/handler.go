@@ -36,7 +36,7 @@ func Handle[In, Out any](app *App, pattern string, handler func(context.Context,
 func HandleOnce[In, Out any](app *App, pattern string, handler func(context.Context, *Tx, In) (Out, error)) {
 	serve := withBody(func(ctx context.Context, body []byte) (any, error) {
 		id := RequestFrom(ctx).Header.Get(headerInboxID)
-		return app.state.once(ctx, id, app.state.client.config.KeyLifetime, func(tx *Tx) (any, error) {
+		return app.state.once(ctx, id, func(tx *Tx) (any, error) {
 			// Each attempt gets its own input, in case the handler changes it.
 			input, err := decodeInput[In](body)
 			if err != nil {

@@ -4,18 +4,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"time"
 
 	"outrigger.dev/outrigger.git/clients/go/internal/wire"
 )
 
-const (
-	receiptPrefix = "outrigger-receipt:"
-	// inboxLifetime is how long the runtime keeps an inbox id, unless its idempotency key lives longer.
-	inboxLifetime = 7 * day
-	// receiptMargin is how much longer a receipt is kept.
-	receiptMargin = day
-)
+// The runtime lets a key with this prefix expire with its inbox id.
+const receiptPrefix = "outrigger-receipt:"
 
 // receipt is the outcome of an id. The clients of all languages share its form.
 type receipt struct {
@@ -34,9 +28,9 @@ type refusal struct {
 // If the function returns [Reject], its writes are discarded, and the refusal is the outcome of every
 // attempt. Any other error records nothing.
 //
-// An id is remembered for [Config].KeyLifetime, and for at least a week.
+// An id is remembered for a week.
 func Once[T any](ctx context.Context, state *State, id string, run func(context.Context, *Tx) (T, error)) (T, error) {
-	result, err := state.once(ctx, id, state.client.config.KeyLifetime, func(tx *Tx) (any, error) {
+	result, err := state.once(ctx, id, func(tx *Tx) (any, error) {
 		return run(ctx, tx)
 	})
 	if err != nil {
@@ -46,7 +40,7 @@ func Once[T any](ctx context.Context, state *State, id string, run func(context.
 	return decode[T](result, "the result of "+id)
 }
 
-func (s *State) once(ctx context.Context, id string, lifetime time.Duration, run func(*Tx) (any, error)) (json.RawMessage, error) {
+func (s *State) once(ctx context.Context, id string, run func(*Tx) (any, error)) (json.RawMessage, error) {
 	if err := checkName("an id", id); err != nil {
 		return nil, err
 	}
@@ -66,12 +60,10 @@ func (s *State) once(ctx context.Context, id string, lifetime time.Duration, run
 		if err != nil {
 			return nil, err
 		}
-		ttl := WithTTL(max(lifetime, inboxLifetime) + receiptMargin)
 		operations = append(operations, wire.Operation{Operation: operationUpsert, Request: &wire.SaveStateItem{
-			Key:      stored.Key,
-			Value:    outcome,
-			Metadata: metadataOf([]WriteOption{ttl}),
-			Options:  &wire.WriteOptions{Concurrency: firstWrite},
+			Key:     stored.Key,
+			Value:   outcome,
+			Options: &wire.WriteOptions{Concurrency: firstWrite},
 		}})
 		if duplicate, err = s.commit(ctx, id, operations); err != nil {
 			if err = retries.afterFailure(ctx, err); err != nil {

@@ -10,6 +10,8 @@ import (
 const (
 	eventRoutes = "/outrigger/events/"
 	inboxPrefix = "inbox:"
+	// A rebuild deletes the marks of projections, and no others.
+	projectionPrefix = "projection:"
 
 	verdictSuccess = "SUCCESS"
 	verdictDrop    = "DROP"
@@ -35,17 +37,13 @@ func WithDeadLetterTopic(topic string) SubscribeOption {
 	return func(s *subscription) { s.DeadLetterTopic = topic }
 }
 
-// Subscribe handles each event of a topic in [Once], so a duplicate within a week has no effect.
+// Subscribe handles each event of a topic in one transaction, and a duplicate within a week has no effect.
 // After an error, the event is delivered again, also if its data does not fit D. [Reject] drops the event.
 // A second subscription to the same topic panics.
 func Subscribe[D any](app *App, topic string, handler func(context.Context, *Tx, Event[D]) error, options ...SubscribeOption) {
 	app.subscribe(topic, options, func(ctx context.Context, id string, raw envelope) (string, error) {
-		_, err := app.state.once(ctx, id, inboxLifetime, func(tx *Tx) (any, error) {
-			event, err := decodeEvent[D](raw)
-			if err != nil {
-				return nil, err
-			}
-			return nil, handler(ctx, tx, event.Event)
+		err := applyOnce(ctx, app.state, id, raw, func(ctx context.Context, tx *Tx, event StreamEvent[D]) error {
+			return handler(ctx, tx, event.Event)
 		})
 		if rejected := rejectionIn(err); rejected != nil {
 			slog.WarnContext(ctx, "outrigger: an event was rejected", "topic", topic, "id", raw.ID, "reason", rejected.Message)
@@ -59,22 +57,28 @@ func Subscribe[D any](app *App, topic string, handler func(context.Context, *Tx,
 // including [StreamDeleted], and each event has its effect once. Any error, even [Reject], holds up the
 // stream until a retry succeeds.
 //
-// Before `outrigger stream rebuild`, delete the view and the keys that begin with "inbox:".
+// Before `outrigger stream rebuild`, delete the view and the keys that begin with "inbox:projection:".
 func Project[D any](app *App, topic string, handler func(context.Context, *Tx, StreamEvent[D]) error, options ...SubscribeOption) {
 	app.subscribe(topic, options, func(ctx context.Context, id string, raw envelope) (string, error) {
-		// The inbox mark is the only record. A receipt would outlive a rebuild, and suppress its events.
-		mark, err := app.state.readLatest(ctx, inboxPrefix+id)
-		if err != nil || mark.Found {
-			return verdictSuccess, err
-		}
-		return transact(ctx, app.state, id, func(ctx context.Context, tx *Tx) (string, error) {
-			event, err := decodeEvent[D](raw)
-			if err != nil {
-				return "", err
-			}
-			return verdictSuccess, handler(ctx, tx, event)
-		})
+		return verdictSuccess, applyOnce(ctx, app.state, projectionPrefix+id, raw, handler)
 	})
+}
+
+// applyOnce needs no receipt, since an event has no result. A rejection leaves no record, so that a
+// redriven dead letter is handled anew.
+func applyOnce[D any](ctx context.Context, state *State, id string, raw envelope, handler func(context.Context, *Tx, StreamEvent[D]) error) error {
+	mark, err := state.readLatest(ctx, inboxPrefix+id)
+	if err != nil || mark.Found {
+		return err
+	}
+	_, err = transact(ctx, state, id, func(ctx context.Context, tx *Tx) (any, error) {
+		event, err := decodeEvent[D](raw)
+		if err != nil {
+			return nil, err
+		}
+		return nil, handler(ctx, tx, event)
+	})
+	return err
 }
 
 func (a *App) subscribe(topic string, options []SubscribeOption, deliver func(context.Context, string, envelope) (string, error)) {

@@ -79,6 +79,20 @@ def test_only_rejected_drops_an_event(app: FastAPI, outrigger: Outrigger) -> Non
         )
 
 
+def test_a_rejected_event_is_handled_after_a_redrive(app: FastAPI, outrigger: Outrigger) -> None:
+    @outrigger.subscribe("orders")
+    def handle(cents: int, tx: Transaction) -> None:
+        if not tx.get("open"):
+            raise Rejected("closed")
+
+    http = TestClient(app)
+    [subscription] = http.get("/dapr/subscribe").json()
+    for status in ["DROP", "SUCCESS"]:
+        response = http.post(subscription["route"], json={"id": "1", "data": 5})
+        assert response.json()["status"] == status
+        outrigger.client.state.put("open", True)
+
+
 def test_the_wrong_kind_of_transaction_is_refused_at_once(outrigger: Outrigger) -> None:
     async def handle(tx: Transaction) -> None:
         tx.delete("key")

@@ -4,13 +4,13 @@ import { publishMetadata, type PublishOptions } from "./events.js";
 import * as api from "./generated.js";
 import { jsonOrText } from "./json.js";
 import { type Lock, type LockOptions, withLock } from "./lock.js";
-import { once, type OnceScope } from "./once.js";
+import { once } from "./once.js";
 import { asQuery, type Fields, strings } from "./route.js";
 import { Sagas } from "./sagas.js";
 import { State } from "./state.js";
 import { type OnPending, Store } from "./store.js";
 import { Stream } from "./stream.js";
-import { transact, type Work } from "./transaction.js";
+import { type Scope, transact, type Work } from "./transaction.js";
 import { type ConnectionOptions, describe, Transport } from "./transport.js";
 
 /** Which components a client uses, and how. */
@@ -25,13 +25,7 @@ export interface Components {
   onPending?: OnPending;
 }
 
-export interface ClientOptions extends ConnectionOptions, Components {
-  /**
-   * The app's `idempotency.lifetime`, which the receipts of calls must outlast. By default the
-   * longest possible, a year. Set it to save space in the store.
-   */
-  keyLifetimeSeconds?: number;
-}
+export interface ClientOptions extends ConnectionOptions, Components {}
 
 export interface CallOptions {
   /** By default `POST`. */
@@ -50,7 +44,7 @@ export class Client {
   readonly counters: Counters;
   readonly sagas: Sagas;
   /** @internal */
-  readonly scope: OnceScope & { lockStore: string };
+  readonly scope: Scope & { lockStore: string };
   readonly #options: ClientOptions;
   readonly #transport: Transport;
 
@@ -59,11 +53,11 @@ export class Client {
   // eslint-disable-next-line @typescript-eslint/unified-signatures -- only the first is published
   constructor(options: ClientOptions, transport: Transport);
   constructor(options: ClientOptions = {}, transport = new Transport(options)) {
-    const { pubsub = "pubsub", lockStore = "lockstore", keyLifetimeSeconds } = options;
+    const { pubsub = "pubsub", lockStore = "lockstore" } = options;
     const store = new Store(transport, options.store ?? "statestore", options.onPending);
     this.#options = options;
     this.#transport = transport;
-    this.scope = { store, pubsub, lockStore, keyLifetimeSeconds };
+    this.scope = { store, pubsub, lockStore };
     this.state = new State(store);
     this.counters = new Counters(store);
     this.sagas = new Sagas(transport);

@@ -5,9 +5,12 @@ import { identity } from "./digest.js";
 import { OutriggerError, Rejected } from "./errors.js";
 import type { CloudEvent } from "./events.js";
 import * as api from "./generated.js";
-import { PROGRESS_PREFIX } from "./keys.js";
 import { type StreamEvent, streamEvent } from "./stream.js";
-import { transact, type Transaction } from "./transaction.js";
+import { transact, type Transaction, type Work } from "./transaction.js";
+
+const INBOX_PREFIX = "inbox:";
+/** A rebuild deletes the marks of projections, and no others. */
+const PROJECTION_PREFIX = "projection:";
 
 /** Handles an event. Binary data arrives as a `Buffer`. */
 export type Subscriber<T> = (
@@ -32,17 +35,13 @@ export class Deliveries {
   ) {}
 
   async toSubscriber<T>(event: CloudEvent<T>, handler: Subscriber<T>): Promise<Outcome> {
-    // Events without an id would all pass for duplicates of the first.
-    if (!event.id) throw new OutriggerError(`an event of ${this.topic} has no id`);
-    const id = await this.#identity(event.source, event.subject ?? "", event.id);
+    const id = await this.#identity(event);
     const data =
       typeof event.data_base64 === "string"
         ? (Buffer.from(event.data_base64, "base64") as T)
         : event.data;
     try {
-      await this.client.once(id, async (tx) => {
-        await handler(data, tx, event);
-      });
+      await this.#applyOnce(id, (tx) => handler(data, tx, event));
       return "SUCCESS";
     } catch (error) {
       if (error instanceof Rejected) return "DROP";
@@ -50,27 +49,25 @@ export class Deliveries {
     }
   }
 
-  /**
-   * A stream's events arrive in order, so its last applied version tells the duplicates. Receipts
-   * would outlive the view, and make a rebuild skip every event.
-   */
-  async toProjection<T>(delivered: CloudEvent<T>, handler: Projection<T>): Promise<Outcome> {
-    const event = streamEvent(delivered);
-    const progress = PROGRESS_PREFIX + (await this.#identity(event.stream));
-    const apply = async (tx: Transaction) => {
-      if (event.version <= ((await tx.get<number>(progress)) ?? 0)) return;
-      await handler(event, tx);
-      tx.put(progress, event.version);
-    };
-    await transact(this.client.scope, apply, `${progress}/${event.version}`);
+  async toProjection<T>(event: CloudEvent<T>, handler: Projection<T>): Promise<Outcome> {
+    const id = PROJECTION_PREFIX + (await this.#identity(event));
+    await this.#applyOnce(id, (tx) => handler(streamEvent(event), tx));
     return "SUCCESS";
   }
 
+  /** A rejection leaves no record, so that a redriven dead letter is handled anew. */
+  async #applyOnce(id: string, work: Work<void>): Promise<void> {
+    const { scope } = this.client;
+    if (!(await scope.store.read(INBOX_PREFIX + id, "strong"))) await transact(scope, work, id);
+  }
+
   /** It includes the app, since apps that share a key prefix must each handle the event. */
-  async #identity(...names: string[]): Promise<string> {
+  async #identity({ source, subject, id }: CloudEvent): Promise<string> {
+    // Events without an id would all pass for duplicates of the first.
+    if (!id) throw new OutriggerError(`an event of ${this.topic} has no id`);
     const { transport } = this.client.scope.store;
     // An app beside a sidecar may not have the variable.
     this.#appId ||= (await transport.json<api.RuntimeMetadata>(api.getMetadata())).id;
-    return identity(this.#appId, this.pubsub, this.topic, ...names);
+    return identity(this.#appId, this.pubsub, this.topic, source, subject ?? "", id);
   }
 }

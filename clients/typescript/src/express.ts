@@ -94,7 +94,8 @@ export class Service {
 
   /**
    * Applies each event of a topic of streams once and in order. Any error holds up the stream, so
-   * ignore the types that you do not need. Before a rebuild, delete the view and the `inbox:` keys.
+   * ignore the types that you do not need. Before a rebuild, delete the view and the keys below
+   * `inbox:projection:`.
    */
   project<T = unknown>(
     topic: string,

@@ -1,8 +1,8 @@
 import { Counters } from "./counters.js";
 import { Lease } from "./lease.js";
-import { once, type OnceScope } from "./once.js";
+import { once } from "./once.js";
 import { State } from "./state.js";
-import { transact, type Work } from "./transaction.js";
+import { type Scope, transact, type Work } from "./transaction.js";
 
 const DEFAULT_TTL_SECONDS = 30;
 const DEFAULT_WAIT_SECONDS = 30;
@@ -29,7 +29,7 @@ export interface Lock {
 }
 
 export async function withLock<T>(
-  scope: OnceScope & { lockStore: string },
+  scope: Scope & { lockStore: string },
   name: string,
   block: (lock: Lock) => T | Promise<T>,
   { ttlSeconds = DEFAULT_TTL_SECONDS, waitSeconds = DEFAULT_WAIT_SECONDS }: LockOptions,

@@ -5,19 +5,8 @@ import { OutriggerError, Rejected } from "./errors.js";
 import { parseJson, stringifyJson } from "./json.js";
 import { RECEIPT_PREFIX } from "./keys.js";
 import { retryConflicts } from "./retry.js";
-import { lifetimeMetadata } from "./state.js";
 import type { Operation } from "./store.js";
 import { Attempt, type Scope, type Work } from "./transaction.js";
-
-const DAY_SECONDS = 86_400;
-const INBOX_SECONDS = 7 * DAY_SECONDS;
-const MAX_KEY_LIFETIME_SECONDS = 366 * DAY_SECONDS;
-/** The mark of such an id lasts as long as its idempotency key, if that is longer than a week. */
-const CALL_ID_PREFIX = "outrigger-call-";
-
-export interface OnceScope extends Scope {
-  keyLifetimeSeconds?: number;
-}
 
 interface Receipt {
   result?: unknown;
@@ -30,7 +19,7 @@ interface Decision {
   operations?: Operation[];
 }
 
-export async function once<T>(scope: OnceScope, id: string, work: Work<T>): Promise<T> {
+export async function once<T>(scope: Scope, id: string, work: Work<T>): Promise<T> {
   // The runtime takes an empty inbox id for none.
   if (!id) throw new RangeError("once needs an id");
   const { result, rejected } = await retryConflicts(
@@ -59,13 +48,13 @@ async function decide(scope: Scope, id: string, work: Work<unknown>): Promise<De
 }
 
 async function commit(
-  scope: OnceScope,
+  scope: Scope,
   id: string,
   { receipt, operations }: Decision,
 ): Promise<Receipt> {
   if (!operations) return receipt;
-  const metadata = lifetimeMetadata(receiptSeconds(scope, id));
-  const request = { key: RECEIPT_PREFIX + id, value: receipt, metadata };
+  // The runtime lets it expire with its inbox id.
+  const request = { key: RECEIPT_PREFIX + id, value: receipt };
   if (await scope.store.commit([...operations, { operation: "upsert", request }], id))
     return receipt;
   const first = await storedReceipt(scope, id);
@@ -79,14 +68,4 @@ async function commit(
 async function storedReceipt({ store }: Scope, id: string): Promise<Receipt | undefined> {
   const read = await store.read(RECEIPT_PREFIX + id, "strong");
   return read && (parseJson(read.text) as Receipt);
-}
-
-/** A day longer than the inbox mark and the idempotency key. */
-function receiptSeconds(
-  { keyLifetimeSeconds = MAX_KEY_LIFETIME_SECONDS }: OnceScope,
-  id: string,
-): number {
-  return (
-    Math.max(INBOX_SECONDS, id.startsWith(CALL_ID_PREFIX) ? keyLifetimeSeconds : 0) + DAY_SECONDS
-  );
 }

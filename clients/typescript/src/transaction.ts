@@ -120,12 +120,12 @@ export class Attempt implements Transaction {
   }
 }
 
-/** Runs and commits `work`. `id` serves only `tx.key`. */
+/** Runs and commits `work`. With an `id`, only one attempt commits. */
 export function transact<T>(scope: Scope, work: Work<T>, id?: string): Promise<T> {
   return retryConflicts(
     () => new Attempt(scope, id).run(work),
     async ({ result, operations }) => {
-      if (operations.length > 0) await scope.store.commit(operations);
+      if (id !== undefined || operations.length > 0) await scope.store.commit(operations, id);
       return result;
     },
   );

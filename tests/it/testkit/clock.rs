@@ -79,7 +79,7 @@ fn lifetimes_end_and_sessions_of_live_processes_do_not() -> Result<()> {
     };
     lock("first")?;
     let session = kit.post("/v1.0-alpha1/sessions/lockstore", json!({ "expiryInSeconds": 60 }))?;
-    kit.advance("58m")?;
+    kit.control("advance", json!({ "by": 3480.5 }))?;
     assert_eq!(kit.get("/v1.0/state/statestore/offer")?.status, 200);
     assert_eq!(lock("second")?["success"], false);
     kit.advance("2m")?;
@@ -145,5 +145,23 @@ fn a_wrong_request_names_its_mistake() -> Result<()> {
         assert!(response.status == 400 && response.text().contains(message), "{}", response.text());
     }
     assert_eq!(kit.get("/v1.0-alpha1/test/calls?app=pay")?.status, 400);
+    Ok(())
+}
+
+#[test]
+fn a_receipt_expires_with_its_inbox_id() -> Result<()> {
+    let kit = Kit::start("", &[])?;
+    let upsert = |key| json!({ "operation": "upsert", "request": { "key": key, "value": 1 } });
+    let operations = ["outrigger-receipt:a", "outrigger-receipt:b"].map(upsert);
+    kit.post(
+        "/v1.0/state/statestore/transaction",
+        json!({ "operations": operations, "metadata": { "inboxId": "a" } }),
+    )?;
+    let status =
+        |id| kit.get(&format!("/v1.0/state/statestore/outrigger-receipt:{id}")).map(|it| it.status);
+    kit.advance("6d23h")?;
+    assert_eq!(status("a")?, 200);
+    kit.advance("1h")?;
+    assert_eq!([status("a")?, status("b")?], [204, 200]);
     Ok(())
 }

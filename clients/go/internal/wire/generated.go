@@ -180,7 +180,7 @@ type NewStreamEvent struct {
 }
 
 type Operation struct {
-	// `upsert` or `delete`.
+	// `upsert`, `delete` or `publish`.
 	Operation string `json:"operation,omitempty"`
 	// The item to write or delete.
 	Request *SaveStateItem `json:"request,omitempty"`

@@ -5,7 +5,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from outrigger import _receipts, _wire, _writes
+from outrigger import _wire, _writes
 from outrigger._async.api import NO_BODY, AsyncApi
 from outrigger._async.locks import AsyncLock, hold
 from outrigger._async.sagas import AsyncSagas
@@ -33,8 +33,6 @@ class AsyncClient(AsyncScope):
         store, pubsub, lock_store: The components to use unless an operation names another.
         timeout: The limit of one request. Every duration is a `timedelta` or a number of seconds.
         on_pending: What a request does if a saga has a semantic lock on its key.
-        key_lifetime: At least the `lifetime` of the app's idempotency keys. The receipts of
-            requests are kept for as long, so the true value saves space.
     """
 
     def __init__(
@@ -47,12 +45,11 @@ class AsyncClient(AsyncScope):
         lock_store: str = "lockstore",
         timeout: Duration = 60,
         on_pending: OnPending = "proceed",
-        key_lifetime: Duration = _receipts.LONGEST_KEY_LIFETIME,
     ) -> None:
         self._api = AsyncApi(endpoint, token, seconds(timeout))
         self._lock_store = lock_store
         self.sagas = AsyncSagas(self._api)
-        super().__init__(AsyncStore(self._api, store, pubsub, on_pending, key_lifetime))
+        super().__init__(AsyncStore(self._api, store, pubsub, on_pending))
 
     async def publish(
         self,

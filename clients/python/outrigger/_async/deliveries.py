@@ -5,11 +5,13 @@ from collections.abc import Awaitable, Callable
 
 from outrigger import _ids, _wire
 from outrigger._async.store import AsyncStore
-from outrigger._async.transactions import AsyncTransaction, transact, transact_once
+from outrigger._async.transactions import AsyncTransaction, transact
 from outrigger._models import Event, StreamEvent
 from outrigger._writes import required
 
 INBOX_PREFIX = "inbox:"
+# A rebuild deletes the marks of projections, and no others.
+PROJECTION_PREFIX = "projection:"
 
 
 class AsyncDeliveries:
@@ -24,10 +26,10 @@ class AsyncDeliveries:
         self, event: Event, work: Callable[[AsyncTransaction], Awaitable[object]]
     ) -> None:
         id = await self._identify(event)
-        if not isinstance(event, StreamEvent):
-            await transact_once(self._store, id, work)
-        # A projection has no receipts: a rebuild deletes only the view and the inbox marks.
-        elif not await self._store.read(INBOX_PREFIX + id):
+        if isinstance(event, StreamEvent):
+            id = PROJECTION_PREFIX + id
+        # A rejection leaves no record, so that a redriven dead letter is handled anew.
+        if not await self._store.read(INBOX_PREFIX + id):
             await transact(self._store, id, work)
 
     async def _identify(self, event: Event) -> str:

@@ -10,7 +10,6 @@ from outrigger._async.api import NO_BODY, AsyncApi
 from outrigger._context import served
 from outrigger._http import Response, Route
 from outrigger._models import Entry
-from outrigger._time import Duration
 from outrigger._writes import as_query
 
 OnPending = Literal["proceed", "fail", "wait"]
@@ -22,7 +21,6 @@ class AsyncStore:
     name: str
     pubsub: str
     on_pending: OnPending
-    key_lifetime: Duration
     fence: Callable[[], str] | None = None
     """Under a lock: gives the header `If-Fence`, or raises `LockLost`."""
 

@@ -132,7 +132,7 @@ async def transact_once(
             # A refusal is committed too, so that no other attempt can succeed after it.
             tx._discard()
             receipt = _receipts.of_refusal(refusal)
-        tx.put(key, receipt, ttl=_receipts.lifetime(id, store.key_lifetime))
+        tx.put(key, receipt)
         return receipt
 
     if first := await store.read(key):

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from outrigger import _receipts, _wire, _writes
+from outrigger import _wire, _writes
 from outrigger._sync.api import NO_BODY, Api
 from outrigger._sync.locks import Lock, hold
 from outrigger._sync.sagas import Sagas
@@ -34,8 +34,6 @@ class Client(Scope):
         store, pubsub, lock_store: The components to use unless an operation names another.
         timeout: The limit of one request. Every duration is a `timedelta` or a number of seconds.
         on_pending: What a request does if a saga has a semantic lock on its key.
-        key_lifetime: At least the `lifetime` of the app's idempotency keys. The receipts of
-            requests are kept for as long, so the true value saves space.
     """
 
     def __init__(
@@ -48,12 +46,11 @@ class Client(Scope):
         lock_store: str = "lockstore",
         timeout: Duration = 60,
         on_pending: OnPending = "proceed",
-        key_lifetime: Duration = _receipts.LONGEST_KEY_LIFETIME,
     ) -> None:
         self._api = Api(endpoint, token, seconds(timeout))
         self._lock_store = lock_store
         self.sagas = Sagas(self._api)
-        super().__init__(Store(self._api, store, pubsub, on_pending, key_lifetime))
+        super().__init__(Store(self._api, store, pubsub, on_pending))
 
     def publish(
         self,

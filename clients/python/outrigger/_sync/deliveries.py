@@ -6,11 +6,13 @@ from collections.abc import Callable
 
 from outrigger import _ids, _wire
 from outrigger._sync.store import Store
-from outrigger._sync.transactions import Transaction, transact, transact_once
+from outrigger._sync.transactions import Transaction, transact
 from outrigger._models import Event, StreamEvent
 from outrigger._writes import required
 
 INBOX_PREFIX = "inbox:"
+# A rebuild deletes the marks of projections, and no others.
+PROJECTION_PREFIX = "projection:"
 
 
 class Deliveries:
@@ -25,10 +27,10 @@ class Deliveries:
         self, event: Event, work: Callable[[Transaction], object]
     ) -> None:
         id = self._identify(event)
-        if not isinstance(event, StreamEvent):
-            transact_once(self._store, id, work)
-        # A projection has no receipts: a rebuild deletes only the view and the inbox marks.
-        elif not self._store.read(INBOX_PREFIX + id):
+        if isinstance(event, StreamEvent):
+            id = PROJECTION_PREFIX + id
+        # A rejection leaves no record, so that a redriven dead letter is handled anew.
+        if not self._store.read(INBOX_PREFIX + id):
             transact(self._store, id, work)
 
     def _identify(self, event: Event) -> str:

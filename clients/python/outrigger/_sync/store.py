@@ -11,7 +11,6 @@ from outrigger._sync.api import NO_BODY, Api
 from outrigger._context import served
 from outrigger._http import Response, Route
 from outrigger._models import Entry
-from outrigger._time import Duration
 from outrigger._writes import as_query
 
 OnPending = Literal["proceed", "fail", "wait"]
@@ -23,7 +22,6 @@ class Store:
     name: str
     pubsub: str
     on_pending: OnPending
-    key_lifetime: Duration
     fence: Callable[[], str] | None = None
     """Under a lock: gives the header `If-Fence`, or raises `LockLost`."""
 

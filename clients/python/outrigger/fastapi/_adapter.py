@@ -82,7 +82,7 @@ class Outrigger:
         """Makes `handler(event, tx)` commit once for each `StreamEvent` of a topic.
 
         Any error halts the event's stream until a retry succeeds, so ignore unknown event types.
-        Before a rebuild, delete the view and the keys with the prefix `inbox:`.
+        Before a rebuild, delete the view and the keys with the prefix `inbox:projection:`.
         """
 
         def register(handler: H) -> H:

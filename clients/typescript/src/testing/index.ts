@@ -1,9 +1,9 @@
 import { Transport } from "../transport.js";
 import { RuntimeProcess } from "./process.js";
 import { testRoute, TestRuntime } from "./runtime.js";
-import type { Ports, RuntimeOptions } from "./types.js";
+import type { Ports, RuntimeOptions } from "./messages.js";
 
-export type * from "./types.js";
+export type * from "./messages.js";
 export type { StartedRuntime, TestRuntime };
 
 /** A test runtime that this process has started. */

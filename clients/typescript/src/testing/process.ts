@@ -8,7 +8,7 @@ import { createInterface } from "node:readline";
 import { OutriggerError } from "../errors.js";
 import { jsonOrText } from "../json.js";
 import { MS_PER_SECOND } from "../time.js";
-import type { Ports, RuntimeOptions } from "./types.js";
+import type { Ports, RuntimeOptions } from "./messages.js";
 
 const PACKAGED_BINARY = join(__dirname, "../../bin/outrigger");
 const DEFAULT_TIMEOUT_SECONDS = 30;

@@ -15,7 +15,7 @@ import type {
   SettleOptions,
   Stub,
   StubOptions,
-} from "./types.js";
+} from "./messages.js";
 
 /** A last resort. The runtime has its own limits, and its errors say what hangs. */
 const CONTROL_TIMEOUT_SECONDS = 600;

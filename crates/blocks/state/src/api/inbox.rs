@@ -7,7 +7,7 @@ use super::{
     operation::{StateStore, WriteOptions},
     outbox::Transaction,
 };
-use crate::{AnyStore, Change, Concurrency, Consistency, StoredKey};
+use crate::{AnyStore, Change, Concurrency, Consistency, Set, StoredKey};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::Deadline;
@@ -24,6 +24,8 @@ const DEFAULT_TTL: u64 = 604_800;
 /// What the key of an id begins with, and its value.
 pub(super) const PREFIX: &str = StoredKey::INBOX;
 const MARKER: &[u8] = b"true";
+/// What the key begins with under which a client keeps the result for duplicates.
+const RECEIPT_PREFIX: &str = "outrigger-receipt:";
 
 impl Transaction<'_> {
     /// Like [`Self::commit_once`], unless the request has an idempotency key that is known.
@@ -57,6 +59,9 @@ impl Transaction<'_> {
         let sibling = self.changes.first().map(Change::key);
         let marker = entry(metadata, names::INBOX_ID).map(|id| store.marker(id, sibling, metadata));
         let (key, change) = marker.transpose()?.unzip();
+        if let (Some(id), Some(Change::Set(marker))) = (entry(metadata, names::INBOX_ID), &change) {
+            self.expire_receipt_with(id, marker);
+        }
         self.changes.extend(change);
         let result = match entry(metadata, names::INBOX_ID)
             .and_then(|id| InboxCall::named_by(store.host, id))
@@ -68,6 +73,17 @@ impl Transaction<'_> {
             None => self.commit(fences, trace, deadline).await,
         };
         store.is_duplicate(key.as_deref(), result, deadline).await
+    }
+
+    /// Gives the receipt of `id` the lifetime of its marker, which only the runtime knows.
+    fn expire_receipt_with(&mut self, id: &str, marker: &Set) {
+        for change in &mut self.changes {
+            if let Change::Set(set) = change
+                && self.store.logical_key(&set.key).strip_prefix(RECEIPT_PREFIX) == Some(id)
+            {
+                set.ttl = marker.ttl;
+            }
+        }
     }
 }
 

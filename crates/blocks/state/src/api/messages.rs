@@ -58,7 +58,7 @@ any_case! {
 any_case! {
     /// One step of a transaction.
     TransactionStep<'a> besides [] {
-        /// `upsert` or `delete`.
+        /// `upsert`, `delete` or `publish`.
         operation: String = "operation",
         /// The item to write or delete.
         request: StateItem<'a> = "request",
