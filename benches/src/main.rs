@@ -47,9 +47,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 48] = [
+const MEASURES: [(&str, Measure); 49] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
+    ("testkit", measure::testkit::run),
     ("check", measure::check::run),
     ("idle", measure::idle::run),
     ("reads", measure::reads::run),

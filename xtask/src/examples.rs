@@ -64,7 +64,10 @@ fn check(binary: &Path, folder: &Path) -> Result<()> {
     // Python with the official client, as its example needs it.
     let python = std::env::current_dir()?.join(".tools/python/bin");
     let path = format!("{}:{}:{path}", programs.display(), python.display());
-    command.current_dir(folder).env("PATH", path);
+    command
+        .current_dir(folder)
+        .env("PATH", path)
+        .env("PYTHONPATH", shell::root()?.join("clients/python"));
     command.stdout(fs::File::create(log)?).stderr(fs::File::create(errors)?);
     let mut program = Program(command.spawn()?);
     let printed =

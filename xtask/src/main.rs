@@ -6,6 +6,7 @@
 
 mod bench;
 mod checked;
+mod clients;
 mod console;
 mod deny;
 mod dist;
@@ -36,6 +37,7 @@ usage: cargo xtask VERB
   docs --check    fail when a generated page is not what the code says
   console         build the page of the web console; --check only checks it
   console --journeys  use the console in Chromium, and write docs/console.png
+  clients         lint, type-check and test the client libraries
   examples        run every example and compare what it says with what it promises
   bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/results.md
   bench --check   compare the stable figures (memory, threads, flushes) with benches/ranges.json
@@ -43,7 +45,7 @@ usage: cargo xtask VERB
   torture --seed S  play one seed of the simulation again
   sim             a simulated cluster under faults: --seeds N of each invariant, --from S, --only NAME
   sim --seed S    play one seed again, written out step by step
-  dist            a tarball and a Debian package, optimised with a profile of the benchmarks; --binary FILE packs that
+  dist            a tarball, a Debian package, wheels and npm packages, optimised with a profile of the benchmarks; --binary FILE packs that
   tools           install what the tests need, and say what cannot be installed";
 
 fn main() -> ExitCode {
@@ -67,6 +69,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "deny" => deny::run(),
         "advisories" => deny::advisories(),
         "test" | "ci" => test::run(rest),
+        "clients" => clients::run(),
         "console" => console::run(rest),
         "dist" => dist::run(rest),
         "docs" => docs::run(&binary()?, flag("--check")),

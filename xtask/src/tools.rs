@@ -56,8 +56,32 @@ pub(crate) fn install() -> Result<()> {
     conda("helm", &["kubernetes-helm=4.2.0"])?;
     conda("oauth2-proxy", &["oauth2-proxy=7.15.1"])?;
     cargo_deny()?;
+    clients()
+}
+
+/// The Python tools of the client libraries, and their wheels for the tutorial, which is typed without a network.
+pub(crate) fn clients() -> Result<()> {
+    const PINS: &str = "clients/python/requirements-dev.txt";
+    fs::create_dir_all(TOOLS)?;
     ruff()?;
-    Ok(())
+    python()?;
+    node()?;
+    python_environment("clients", PINS)?;
+    let pins = fs::read_to_string(PINS)?;
+    if installed("wheels", &pins) {
+        return Ok(());
+    }
+    let arguments = [
+        "download",
+        "--quiet",
+        "--disable-pip-version-check",
+        "-r",
+        PINS,
+        "--dest",
+        &format!("{TOOLS}/wheels"),
+    ];
+    shell::run(&mut shell::command(&format!("{TOOLS}/clients/bin/pip"), &arguments))?;
+    record("wheels", &pins)
 }
 
 fn go_programs() -> Result<()> {

@@ -41,5 +41,6 @@ pub(crate) mod soak;
 pub(crate) mod spread;
 pub(crate) mod start;
 pub(crate) mod tail;
+pub(crate) mod testkit;
 pub(crate) mod workflows;
 pub(crate) mod writes;

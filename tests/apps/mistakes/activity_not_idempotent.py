@@ -10,7 +10,9 @@ def serve():
     from dapr.ext import workflow
 
     runtime = workflow.WorkflowRuntime()
-    retries = workflow.RetryPolicy(first_retry_interval=timedelta(minutes=1), max_number_of_attempts=5)
+    retries = workflow.RetryPolicy(
+        first_retry_interval=timedelta(minutes=1), max_number_of_attempts=5
+    )
 
     @runtime.activity
     def charge(context, cents):

@@ -17,7 +17,11 @@ def release(order):
 
 
 def scenario():
-    send("POST", "/v1.0-alpha1/sagas/order/start?instanceID=order-1&waitInSeconds=2", {"id": "order-1", "count": 2})
+    send(
+        "POST",
+        "/v1.0-alpha1/sagas/order/start?instanceID=order-1&waitInSeconds=2",
+        {"id": "order-1", "count": 2},
+    )
 
 
 def check():

@@ -17,4 +17,8 @@ def scenario():
     publish(topic, {"status": "shipped"})
 
 
-main(server(topics=[statuses]), scenario, lambda: expect(get("status") == "shipped", f"the order is {get('status')}"))
+main(
+    server(topics=[statuses]),
+    scenario,
+    lambda: expect(get("status") == "shipped", f"the order is {get('status')}"),
+)

@@ -1,6 +1,16 @@
 """An account that cannot be read is taken for a new one."""
 
-from plumbing import CORRECTED, commit, expect, get, main, order_once, save, server, upsert
+from plumbing import (
+    CORRECTED,
+    commit,
+    expect,
+    get,
+    main,
+    order_once,
+    save,
+    server,
+    upsert,
+)
 
 
 def orders(event):
@@ -18,4 +28,8 @@ def scenario():
     order_once()
 
 
-main(server(topics=[orders]), scenario, lambda: expect(get("balance") == 3010, f"the balance is {get('balance')}"))
+main(
+    server(topics=[orders]),
+    scenario,
+    lambda: expect(get("balance") == 3010, f"the balance is {get('balance')}"),
+)

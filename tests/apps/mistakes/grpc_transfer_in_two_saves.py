@@ -18,7 +18,9 @@ def serve():
             ada, bob = (int(client.get_state("statestore", name).data) for name in ("ada", "bob"))
             balances = {"ada": str(ada - 30), "bob": str(bob + 30)}
             if CORRECTED:
-                operations = [TransactionalStateOperation(name, value) for name, value in balances.items()]
+                operations = [
+                    TransactionalStateOperation(name, value) for name, value in balances.items()
+                ]
                 client.execute_state_transaction("statestore", operations)
             else:
                 for name, value in balances.items():

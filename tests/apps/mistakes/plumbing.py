@@ -16,7 +16,9 @@ def send(method, path, body=None, headers=None):
     """Returns the JSON of the response and its ETag. Raises OSError for an error."""
     connection = HTTPConnection("127.0.0.1", int(os.environ["DAPR_HTTP_PORT"]))
     content = None if body is None else json.dumps(body).encode()
-    connection.request(method, path, content, {"Content-Type": "application/json", **(headers or {})})
+    connection.request(
+        method, path, content, {"Content-Type": "application/json", **(headers or {})}
+    )
     response = connection.getresponse()
     content = response.read()
     if response.status >= 300:
@@ -37,13 +39,20 @@ def upsert(key, value, **more):
 
 
 def commit(*operations, inbox_id=""):
-    send("POST", f"{STATE}/transaction", {"operations": operations, "metadata": {"inboxId": inbox_id}})
+    send(
+        "POST",
+        f"{STATE}/transaction",
+        {"operations": operations, "metadata": {"inboxId": inbox_id}},
+    )
 
 
 def add(key, amount, inbox_id=""):
     """Adds to a number without losing an update, and only once for an inbox id."""
     value, etag = send("GET", f"{STATE}/{key}")
-    commit(upsert(key, (value or 0) + amount, etag=etag, options={"concurrency": "first-write"}), inbox_id=inbox_id)
+    commit(
+        upsert(key, (value or 0) + amount, etag=etag, options={"concurrency": "first-write"}),
+        inbox_id=inbox_id,
+    )
 
 
 def publish(topic, data):
@@ -75,7 +84,10 @@ def server(routes=(), topics=()):
         from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
         handlers = {f"/{handler.__name__}": handler for handler in (*routes, *topics)}
-        subscriptions = [{"pubsubname": "pubsub", "topic": it.__name__, "route": f"/{it.__name__}"} for it in topics]
+        subscriptions = [
+            {"pubsubname": "pubsub", "topic": it.__name__, "route": f"/{it.__name__}"}
+            for it in topics
+        ]
 
         class Handler(BaseHTTPRequestHandler):
             def respond(self, status, body):
@@ -88,7 +100,9 @@ def server(routes=(), topics=()):
 
             def do_POST(self):
                 try:
-                    handlers[self.path](json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+                    handlers[self.path](
+                        json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                    )
                 except (OSError, TypeError) as error:
                     self.respond(500, str(error))
                 else:

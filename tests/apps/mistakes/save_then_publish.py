@@ -1,6 +1,17 @@
 """An order is saved, and its event is published by a second request."""
 
-from plumbing import CORRECTED, call, commit, expect, get, main, publish, save, server, upsert
+from plumbing import (
+    CORRECTED,
+    call,
+    commit,
+    expect,
+    get,
+    main,
+    publish,
+    save,
+    server,
+    upsert,
+)
 
 
 def order(body):

@@ -46,6 +46,7 @@ pub(super) fn write(binary: &Path) -> Result<()> {
     } else {
         shell::say("    no Debian package: this machine has no dpkg-deb");
     }
+    crate::clients::pack(binary, &out)?;
     for file in fs::read_dir(&out)? {
         shell::say(&format!("    wrote {}", file?.path().display()));
     }

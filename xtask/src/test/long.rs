@@ -73,6 +73,11 @@ const PARTS: &[Part] = &[
         about: "`simulate` on twelve apps with a mistake, and on their corrections",
         run: mistakes,
     },
+    Part {
+        name: "packages",
+        about: "the packages of the clients and new projects, outside the checkout; the Java samples",
+        run: packages,
+    },
     Part { name: "seeds", about: "1,000 seeds of each simulation", run: seeds },
 ];
 
@@ -188,6 +193,10 @@ fn release() -> Result<Tally> {
 
 fn whole() -> Result<Tally> {
     ignored_tests("whole::")
+}
+
+fn packages() -> Result<Tally> {
+    crate::clients::try_packages(&crate::binary()?)
 }
 
 fn mistakes() -> Result<Tally> {

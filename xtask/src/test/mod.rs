@@ -24,11 +24,11 @@ mod generators;
 pub(crate) mod long;
 mod platforms;
 mod slow;
-mod tally;
+pub(crate) mod tally;
 
 use crate::{
     checked::{self, TestProgram},
-    console, deny, docs, examples,
+    clients, console, deny, docs, examples,
     shell::{self, step},
     tidy, tools,
 };
@@ -92,7 +92,8 @@ fn usual() -> Result<Tally> {
                 tools::install()?;
                 tools::debian_if_root(console::browser_packages())
             })?;
-            step("the console's page", console::check)
+            step("the console's page", console::check)?;
+            step("lints of the client libraries", clients::check)
         });
         let programs = step("lints", checked::test_programs)?;
         join(downloads)?;
@@ -105,6 +106,7 @@ fn usual() -> Result<Tally> {
         let binary = checked::program("outrigger")?;
         step("generated pages", || docs::run(&binary, true))?;
         tally.add(step("end to end", || end_to_end(&programs, &binary))?);
+        tally.add(step("the client libraries", || clients::test(&binary))?);
         tally.add(step("examples", || run_examples(&binary))?);
         tally.add(step("the console in a browser", || journeys(&binary))?);
         tally.add(join(doc_tests)?);

@@ -11,7 +11,7 @@ const LINES_MAX: usize = 800;
 const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
 
 /// Paths that may name the foreign API: the wire-level crates, documentation, tests and examples.
-const FOREIGN_WORD_HOMES: [&str; 19] = [
+const FOREIGN_WORD_HOMES: [&str; 21] = [
     "crates/server/",
     "crates/command/",
     "crates/node/",
@@ -22,6 +22,8 @@ const FOREIGN_WORD_HOMES: [&str; 19] = [
     "crates/resources/",
     "crates/proto/",
     "crates/outrigger/",
+    "crates/testkit/",
+    "clients/",
     "deploy/",
     "docs/",
     "tests/",

@@ -22,6 +22,7 @@ mod invoke;
 mod k8s;
 mod list;
 mod metadata;
+mod new;
 mod overview;
 mod policy;
 #[cfg(feature = "postgres")]
@@ -86,6 +87,7 @@ enum CliCommand {
     #[command(alias = "daprd")]
     Sidecar(Box<sidecar::SidecarArgs>),
     Demo(demo::DemoArgs),
+    New(new::NewArgs),
     TestRuntime(Box<test_runtime::TestRuntimeArgs>),
     Simulate(Box<simulate::SimulateArgs>),
     Gateway(Box<route::GatewayArgs>),
@@ -209,6 +211,7 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::DemoService { name } => Box::pin(async move {
             with_code(demo::service(&name, context.world).await.map(|()| ExitCode::SUCCESS))
         }),
+        CliCommand::New(args) => Box::pin(ready(new::run(&args))),
         CliCommand::TestRuntime(args) => Box::pin(test_runtime::run(*args, context)),
         CliCommand::Simulate(args) => simulate::run(*args, context),
         CliCommand::Gateway(args) => Box::pin(route::serve(*args, context)),

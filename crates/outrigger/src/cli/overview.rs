@@ -5,7 +5,7 @@ use clap::Command;
 /// Headings, and the commands under each. Every heading starts with "Commands", which is how `cargo xtask docs` finds them.
 const GROUPS: [(&str, &[&str]); 10] = [
     ("Commands to run apps", &["demo", "check", "run", "sidecar", "list", "stop"]),
-    ("Commands to write and test apps", &["test-runtime", "simulate"]),
+    ("Commands to write and test apps", &["new", "test-runtime", "simulate"]),
     (
         "Commands for calls and the gateway",
         &["invoke", "policy", "gateway", "route", "api-key", "openapi", "rollout"],

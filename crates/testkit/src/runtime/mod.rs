@@ -80,7 +80,10 @@ pub struct SandboxArgs {
 /// # Errors
 /// If it is neither a duration nor a number of seconds.
 pub fn seconds_or_span(text: &str) -> Result<Duration, spellings::Misspelt> {
-    spellings::duration_or(text, Duration::from_secs(1))
+    match text.trim().parse::<f64>() {
+        Ok(seconds) => spellings::duration(&format!("{seconds:.3}s")),
+        Err(_) => spellings::duration(text),
+    }
 }
 
 /// One app of a [`Plan`].

@@ -17,10 +17,7 @@ use outrigger_calls::{Body, body};
 use outrigger_kernel::{Deadline, Wall, World, sandbox};
 use outrigger_keyspace::StoreFault;
 use outrigger_node::settings::{Layers, app::AppSettings};
-use outrigger_resources::{
-    json::{Json, without_bom},
-    spellings,
-};
+use outrigger_resources::json::{Json, without_bom};
 use outrigger_server::{clock, http::Query};
 use serde::{
     Deserialize, Deserializer,
@@ -62,8 +59,9 @@ struct Span(Duration);
 
 impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = Json::deserialize(deserializer)?.into_text();
-        spellings::duration_or(&text, Duration::from_secs(1)).map(Self).map_err(D::Error::custom)
+        super::seconds_or_span(&Json::deserialize(deserializer)?.into_text())
+            .map(Self)
+            .map_err(D::Error::custom)
     }
 }
 

@@ -8,25 +8,41 @@ const ROWS_BEFORE_FAULT: usize = 12;
 const NAME_WIDTH_MAX: usize = 14;
 const LABEL_WIDTH_MAX: usize = 60;
 
+struct Row<'a> {
+    interaction: &'a Interaction,
+    times: usize,
+}
+
+/// Shows a sequence that repeats, such as a failing handler with its requests, only once.
+fn without_repetitions<'a>(mut rest: &[&'a Interaction]) -> Vec<Row<'a>> {
+    const SEQUENCE_MAX: usize = 8;
+    let mut rows = Vec::new();
+    while !rest.is_empty() {
+        let times_of =
+            |length| rest.chunks(length).take_while(|it| Some(*it) == rest.get(..length)).count();
+        let length = (1..=SEQUENCE_MAX).find(|length| times_of(*length) > 1).unwrap_or(1);
+        let times = times_of(length);
+        rows.extend(rest[..length].iter().map(|interaction| Row { interaction, times }));
+        rest = &rest[length * times..];
+    }
+    rows
+}
+
 pub(super) fn draw(interactions: &[Interaction]) -> String {
     // A call is drawn where it reaches its target.
     let shown = interactions.iter().filter(|it| {
         it.fault.is_some()
             || it.kind != Kind::Invoke && (it.takes_faults() || it.kind != Kind::Read)
     });
-    let shown = Vec::from_iter(shown);
-    let is_same = |one: &&Interaction, other: &&Interaction| {
-        one.to_string() == other.to_string()
-            && (one.status, one.fault) == (other.status, other.fault)
-    };
-    let all_rows = Vec::from_iter(shown.chunk_by(is_same));
-    let first_fault = all_rows.iter().position(|row| row[0].fault.is_some()).unwrap_or_default();
+    let all_rows = without_repetitions(&Vec::from_iter(shown));
+    let first_fault =
+        all_rows.iter().position(|row| row.interaction.fault.is_some()).unwrap_or_default();
     let start =
         first_fault.saturating_sub(ROWS_BEFORE_FAULT).min(all_rows.len().saturating_sub(ROWS_MAX));
     let rows = &all_rows[start..all_rows.len().min(start + ROWS_MAX)];
 
     let mut parties = Vec::new();
-    for party in rows.iter().flat_map(|row| [&row[0].from, &row[0].to]) {
+    for party in rows.iter().flat_map(|row| [&row.interaction.from, &row.interaction.to]) {
         if !parties.contains(&party) {
             parties.push(party);
         }
@@ -47,13 +63,13 @@ pub(super) fn draw(interactions: &[Interaction]) -> String {
         lines.push(format!("({start} earlier)"));
     }
     for row in rows {
-        let interaction = row[0];
+        let interaction = row.interaction;
         let column = |party| width * parties.iter().position(|it| *it == party).unwrap_or_default();
         let mut line =
             arrow(width, parties.len(), column(&interaction.from), column(&interaction.to));
         line += &format!(" {:.LABEL_WIDTH_MAX$}", interaction.label());
         line.extend(interaction.status.map(|status| format!(" ({status})")));
-        line.extend((row.len() > 1).then(|| format!(", {} times", row.len())));
+        line.extend((row.times > 1).then(|| format!(", {} times", row.times)));
         line.extend(interaction.fault.map(|fault| format!("   <== {fault}")));
         lines.push(line);
     }

@@ -66,6 +66,9 @@ pub struct SimulateArgs {
     /// How far the clock is moved before work counts as never ending.
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = seconds_or_span)]
     horizon: Duration,
+    /// How long the apps must have been idle before the check. Raise it for apps that poll [default: up to 500ms].
+    #[arg(long, value_name = "TIME", value_parser = seconds_or_span)]
+    idle: Option<Duration>,
     /// Make only the run that a report has named, and show the output of the apps.
     #[arg(long, value_name = "FAULTS", value_delimiter = '+')]
     replay: Vec<Fault>,

@@ -7,7 +7,10 @@ use super::{
     progress::Progress,
     run::{Manner, Run, Runner},
 };
-use crate::{fault::Fault, interaction::Interaction};
+use crate::{
+    fault::Fault,
+    interaction::{Interaction, Kind},
+};
 use outrigger_command::{Context, failure::Failure, output};
 use outrigger_kernel::Deadline;
 use std::time::Duration;
@@ -69,13 +72,16 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     pub(super) fn new(args: &'a SimulateArgs, context: &'a Context) -> Self {
-        let patient =
-            Manner { scenario_timeout: args.sandbox.timeout, quiet: PATIENT_QUIET, endless: None };
+        let patient = Manner {
+            scenario_timeout: args.sandbox.timeout,
+            quiet: args.idle.unwrap_or(PATIENT_QUIET),
+            endless: None,
+        };
         Self {
             runner: Runner { args, context },
             until: Deadline::after(&*context.world, args.budget),
             progress: Progress::new(args.budget),
-            hasty: Manner { quiet: HASTY_QUIET, ..patient.clone() },
+            hasty: Manner { quiet: args.idle.unwrap_or(HASTY_QUIET), ..patient.clone() },
             patient,
             results: Results::default(),
         }
@@ -181,9 +187,12 @@ impl<'a> Search<'a> {
         self.patient.endless = Some(first.unfinished.clone());
         self.hasty.endless = Some(first.unfinished.clone());
         let mut second = self.play_without_faults(self.hasty.clone()).await?;
-        if second.defect.is_some() && first.defect.is_none() {
+        let changes =
+            |run: &Run| run.interactions.iter().filter(|it| it.kind != Kind::Read).count();
+        if first.defect.is_none() && (second.defect.is_some() || changes(&second) < changes(&first))
+        {
             // The apps work in the background, so all runs have to wait for them.
-            self.hasty.quiet = PATIENT_QUIET;
+            self.hasty.quiet = self.patient.quiet;
             second = self.play_without_faults(self.patient.clone()).await?;
         }
         self.hasty.scenario_timeout =

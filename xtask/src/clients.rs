@@ -1,0 +1,180 @@
+//! `cargo xtask clients`: lints, type-checks and tests the client libraries. It also builds their packages, and tries those.
+
+use crate::{shell, test::tally::Tally, tools};
+use anyhow::{Context, Result};
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+const PYTHON: &str = "clients/python";
+const TYPESCRIPT: &str = "clients/typescript";
+const GO: &str = "clients/go";
+
+/// Shell commands, each with its folder. These need no binary, and they build the apps of the scenarios.
+const CHECKS: [(&str, &str); 4] = [
+    ("clients", "python generate.py --check"),
+    (PYTHON, "python unasync.py --check && ruff format --no-cache --check . ../scenarios && mypy"),
+    (TYPESCRIPT, "npm run --silent build && npm run --silent typecheck && npm run --silent lint"),
+    (
+        GO,
+        "test -z \"$(gofmt -d . | tee /dev/stderr)\" && go vet ./... && go build -o bin/ ./scenario_app",
+    ),
+];
+
+const TESTS: [(&str, &str); 6] = [
+    (PYTHON, "pytest -q"),
+    (PYTHON, "pytest -q ../scenarios -k python"),
+    (TYPESCRIPT, "npm test --silent"),
+    (TYPESCRIPT, "pytest -q ../scenarios -k typescript"),
+    (GO, "go test -count=1 ./..."),
+    (GO, "pytest -q ../scenarios -k go"),
+];
+
+const PYTHON_USE: &str = "python -c 'from outrigger.testing import Runtime\nwith Runtime.start() as it: it.advance(\"1d\")'";
+const NODE_USE: &str =
+    "node -e 'require(\"outrigger-client/testing\").withRuntime((it) => it.advance(\"1d\"))()'";
+
+pub(crate) fn run() -> Result<()> {
+    check()?;
+    test(&crate::binary()?)?.conclude()
+}
+
+/// A shell in `folder`, with the tools on its path.
+fn script(folder: impl AsRef<Path>, text: &str) -> Result<Command> {
+    let tools = shell::root()?.join(".tools");
+    // The last has Node, if the machine has none.
+    let mut folders = Vec::from(["clients/bin", "ruff/bin", "python/bin"].map(|it| tools.join(it)));
+    folders.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
+    let mut command = shell::command("bash", &["-ec", text]);
+    command.current_dir(folder).env("PATH", env::join_paths(folders)?).env_remove("OUTRIGGER_BIN");
+    Ok(command)
+}
+
+fn lacks_go(folder: &str) -> bool {
+    folder == GO && !shell::exists("go")
+}
+
+fn install() -> Result<()> {
+    tools::clients()?;
+    // These stay in their folders, where editors and the linter look for them.
+    for folder in [TYPESCRIPT, "clients/typescript/lint"] {
+        let install = "cmp -s package-lock.json node_modules/installed.json || \
+            { npm ci --no-audit --no-fund --ignore-scripts --loglevel=error; cp package-lock.json node_modules/installed.json; }";
+        shell::run(&mut script(folder, install)?)?;
+    }
+    Ok(())
+}
+
+/// Fails on a stale generated file, and on a finding of a linter or type checker. Ruff's rules are checked with all other Python.
+pub(crate) fn check() -> Result<()> {
+    install()?;
+    CHECKS
+        .iter()
+        .filter(|(folder, _)| !lacks_go(folder))
+        .try_for_each(|(folder, text)| shell::run(&mut script(folder, text)?))
+}
+
+/// Runs each library's own tests, and the scenarios. Each suite counts as one test.
+pub(crate) fn test(binary: &Path) -> Result<Tally> {
+    let mut tally = Tally::default();
+    for (folder, text) in TESTS {
+        if lacks_go(folder) {
+            tally.add(Tally::of_skipped(text, "Go is not installed"));
+            continue;
+        }
+        let result =
+            shell::run(script(folder, text)?.env("OUTRIGGER_BIN", fs::canonicalize(binary)?));
+        tally.add(if result.is_ok() { Tally::of_passed() } else { Tally::of_failed() });
+    }
+    Ok(tally)
+}
+
+/// Writes the wheel and the npm package into `out`, each without and with `binary`.
+pub(crate) fn pack(binary: &Path, out: &Path) -> Result<()> {
+    install()?;
+    let wheels = r#"python -m build --wheel --no-isolation --outdir "$OUT"; WHEEL_BINARY=$BINARY python -m build --wheel --no-isolation --outdir "$OUT""#;
+    let tarballs = r#"npm run --silent build; npm run --silent package -- --out "$OUT"; npm run --silent package -- --out "$OUT" --binary "$BINARY""#;
+    for (folder, text) in [(PYTHON, wheels), (TYPESCRIPT, tarballs)] {
+        shell::output(
+            script(folder, text)?
+                .env("OUT", fs::canonicalize(out)?)
+                .env("BINARY", fs::canonicalize(binary)?),
+        )?;
+    }
+    Ok(())
+}
+
+/// A folder outside the checkout, which is removed when this is dropped.
+struct Outside(PathBuf);
+
+impl Outside {
+    fn folder(&self, name: &str) -> Result<PathBuf> {
+        fs::create_dir_all(self.0.join(name))?;
+        Ok(self.0.join(name))
+    }
+}
+
+impl Drop for Outside {
+    fn drop(&mut self) {
+        drop(fs::remove_dir_all(&self.0));
+    }
+}
+
+/// Installs and uses the packages, tests the projects of `outrigger new` as their READMEs say, and runs the Java samples.
+pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
+    let binary = fs::canonicalize(binary)?;
+    let outside =
+        Outside(env::temp_dir().join(format!("outrigger-packages-{}", std::process::id())));
+    pack(&binary, &outside.folder("built")?)?;
+    let mut tally = Tally::default();
+    let mut run = |folder: &Path, text: &str| -> Result<()> {
+        shell::run(script(folder, text)?.env("BINARY", &binary).env("CHECKOUT", shell::root()?))?;
+        tally.add(Tally::of_passed());
+        Ok(())
+    };
+    let pip = "python3 -m venv env; . env/bin/activate; pip install --quiet";
+    let npm = "echo {} >package.json; npm install --silent --no-audit";
+    let own_binary = "OUTRIGGER_BIN=$BINARY";
+    for (name, text) in [
+        ("wheel", format!("{pip} ../built/*-any.whl; {own_binary} {PYTHON_USE}")),
+        (
+            "wheel-with-binary",
+            format!("{pip} ../built/*linux*.whl; env/bin/outrigger version; {PYTHON_USE}"),
+        ),
+        (
+            "pip-from-git",
+            format!(
+                r#"{pip} "git+file://localhost$CHECKOUT#subdirectory={PYTHON}"; {own_binary} {PYTHON_USE}"#
+            ),
+        ),
+        (
+            "npm",
+            format!("{npm} ../built/*-{}.tgz; {own_binary} {NODE_USE}", env!("CARGO_PKG_VERSION")),
+        ),
+        (
+            "npm-with-binary",
+            format!(
+                "{npm} ../built/*-linux-*.tgz; node_modules/.bin/outrigger version; {NODE_USE}"
+            ),
+        ),
+    ] {
+        run(&outside.folder(name)?, &text)?;
+    }
+    for language in ["python", "typescript", "go"] {
+        let project = outside.folder(&format!("{language} shop"))?;
+        shell::run(Command::new(&binary).args(["new", "--language", language]).arg(&project))?;
+        let readme = fs::read_to_string(project.join("README.md"))?;
+        let block = readme
+            .split("```")
+            .find_map(|it| it.strip_prefix("sh\n"))
+            .context("the README has no commands")?;
+        run(&project, &format!("export {own_binary}\n{block}"))?;
+    }
+    run(
+        Path::new("tests/apps/java"),
+        &format!("{own_binary} mvn --batch-mode --quiet compile exec:exec"),
+    )?;
+    Ok(tally)
+}
