@@ -1,4 +1,4 @@
-//! Types the `sh` blocks of the README, the first page, some pages on operating and the concept pages, as a new user would. Each page has a home
+//! Types the `sh` blocks of the README, the first page, the tutorial, some pages on operating and the concept pages, as a new user would. Each page has a home
 //! folder and a network of its own, because the samples use fixed ports.
 //!
 //! Every command must succeed, and so must every request of `curl`. A line that ends in `# prints TEXT` must print that
@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `terminal` | replaces what runs in the first terminal; the next block waits until its runtime is ready |
 //! | `repeat` | is typed again until it succeeds, because it shows the result of background work |
+//! | `slow` | may take minutes |
 //! | `file NAME` | is saved under that name |
 //! | `skip, REASON` | cannot run here |
 
@@ -27,16 +28,21 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     thread,
+    time::Duration,
 };
 
 /// The pages on operating whose samples need only one machine.
 const OPERATING: [&str; 5] = ["backup", "clocks", "cluster", "outages", "security"];
+const TUTORIAL: &str = "tutorial.md";
 const RUNTIME: &str = "outrigger run -- sleep infinity";
 
-/// Variables last from block to block, and no process outlasts its block. Like a terminal's shell, this one waits for
+/// How long a block with the mark `slow` may take.
+const SLOW: Duration = Duration::from_secs(400);
+
+/// Variables and the working folder last from block to block, and no process outlasts its block. Like a terminal's shell, this one waits for
 /// its command after a signal.
 const PRELUDE: &str = "\
-exec >>~/screen 2>&1; . ~/variables
+exec >>~/screen 2>&1; . ~/variables; cd \"$PWD\"
 trap : TERM; trap 'export -p >~/variables; kill 0; wait' EXIT
 set -aev -o pipefail
 ";
@@ -59,11 +65,26 @@ fn the_samples_work_as_typed() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_tutorial_works_as_typed() -> Result<()> {
+    network::alone(|| read(&tools::root().join("docs").join(TUTORIAL)))
+}
+
+/// What stands in for installing the Python library. The tutorial does that itself, from a folder of wheels in place of the registry.
+fn variables(page: &Path) -> String {
+    let root = tools::root();
+    let root = root.display();
+    if page.ends_with(TUTORIAL) {
+        return format!("export PIP_NO_INDEX=1 PIP_FIND_LINKS='{root}/.tools/wheels'");
+    }
+    format!("export PYTHONPATH='{root}/clients/python' PYTEST_PLUGINS=outrigger.testing.plugin")
+}
+
 /// Follows a page in a new home folder. A failure shows the screen.
 fn read(page: &Path) -> Result<()> {
     let home = Folder::new("reader")?;
     home.write(".curlrc", "fail-with-body\nno-progress-meter\n")?;
-    home.write("variables", "")?;
+    home.write("variables", &variables(page))?;
     fs::create_dir(home.join("work"))?;
     symlink(fs::canonicalize(tools::binary()?)?, home.join("outrigger"))?;
     follow(&fs::read_to_string(page)?, &home).with_context(|| {
@@ -82,12 +103,15 @@ fn follow(page: &str, home: &Folder) -> Result<()> {
         let (language, code) = block.split_once('\n').context("an empty block")?;
         let mark = prose.lines().last().and_then(|line| line.strip_prefix("<!-- test: "));
         let words: Vec<&str> = mark.unwrap_or_default().split_whitespace().collect();
-        let succeeds = || Shell::start(code, home).is_ok_and(Shell::succeeds);
+        let succeeds = |within| Shell::start(code, home).is_ok_and(|shell| shell.succeeds(within));
         match words[..] {
-            [] => ensure!(language != "sh" || succeeds(), "the last command failed"),
+            [] => ensure!(language != "sh" || succeeds(SOON), "the last command failed"),
+            ["slow", _] => ensure!(succeeds(SLOW), "the last command failed"),
             ["terminal", _] => restart(&mut terminal, code, home)?,
-            ["repeat", _] => poll(SOON, || succeeds().then_some(())).context("it never worked")?,
-            ["file", name, _] => fs::write(home.join("work").join(name), code)?,
+            ["repeat", _] => {
+                poll(SOON, || succeeds(SOON).then_some(())).context("it never worked")?
+            }
+            ["file", name, _] => drop(home.write(&format!("work/{name}"), code)?),
             ["skip,", ..] => {}
             _ => bail!("unknown mark: {words:?}"),
         }
@@ -120,7 +144,14 @@ struct Shell(Child);
 impl Shell {
     fn start(code: &str, home: &Folder) -> Result<Self> {
         let python = tools::python()?.with_file_name("");
-        let path = format!("{}:{}:{}", home.path().display(), python.display(), env::var("PATH")?);
+        let pytest = tools::root().join(".tools/clients/bin");
+        let path = format!(
+            "{}:{}:{}:{}",
+            home.path().display(),
+            python.display(),
+            pytest.display(),
+            env::var("PATH")?
+        );
         let child = Command::new("bash")
             .args(["-c", &(PRELUDE.to_owned() + &code.lines().map(checked).collect::<String>())])
             .env_clear()
@@ -133,8 +164,8 @@ impl Shell {
         Ok(Self(child))
     }
 
-    fn succeeds(mut self) -> bool {
-        poll(SOON, || self.0.try_wait().ok().flatten()).is_some_and(|status| status.success())
+    fn succeeds(mut self, within: Duration) -> bool {
+        poll(within, || self.0.try_wait().ok().flatten()).is_some_and(|status| status.success())
     }
 }
 
