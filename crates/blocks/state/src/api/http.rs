@@ -323,9 +323,10 @@ fn concurrency(word: Option<&str>) -> Result<Option<Concurrency>, Fault> {
     match word {
         None | Some("") => Ok(None),
         Some("last-write") => Ok(Some(Concurrency::LastWrite)),
+        Some("if-absent") => Ok(Some(Concurrency::IfAbsent)),
         Some("first-write") => Ok(Some(Concurrency::FirstWrite)),
-        Some(other) => {
-            Err(malformed(&format!("concurrency is first-write or last-write, not {other:?}")))
-        }
+        Some(other) => Err(malformed(&format!(
+            "concurrency is first-write, last-write or if-absent, not {other:?}"
+        ))),
     }
 }

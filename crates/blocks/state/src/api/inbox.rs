@@ -25,7 +25,7 @@ const DEFAULT_TTL: u64 = 604_800;
 pub(super) const PREFIX: &str = StoredKey::INBOX;
 const MARKER: &[u8] = b"true";
 /// What the key begins with under which a client keeps the result for duplicates.
-const RECEIPT_PREFIX: &str = "outrigger-receipt:";
+pub(super) const RECEIPT_PREFIX: &str = "outrigger-receipt:";
 
 impl Transaction<'_> {
     /// Like [`Self::commit_once`], unless the request has an idempotency key that is known.

@@ -26,7 +26,7 @@ any_case! {
 any_case! {
     /// How an item is written.
     StateOptions<'a> besides ["retryPolicy"] {
-        /// `first-write`, or `last-write` to compare no etag.
+        /// `first-write`; `last-write` to compare no etag; or `if-absent` to create a key that later writes may change without one.
         concurrency: String = "concurrency",
         /// `strong` or `eventual`.
         consistency: String = "consistency",
@@ -94,7 +94,7 @@ parameters! {
     DeleteQuery {
         /// `strong` or `eventual`.
         consistency: Parameter = "consistency",
-        /// `first-write`, or `last-write` to compare no etag.
+        /// `first-write`; `last-write` to compare no etag; or `if-absent` to create a key that later writes may change without one.
         concurrency: Parameter = "concurrency",
     }
 }

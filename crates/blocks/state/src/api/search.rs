@@ -5,7 +5,7 @@
 
 use super::{
     codes,
-    inbox::{PREFIX, is_marker},
+    inbox::{PREFIX, RECEIPT_PREFIX, is_marker},
     metadata::flag,
     operation::{StateStore, read_class},
 };
@@ -260,7 +260,8 @@ impl<'a> Search<'a> {
             let item = store.decrypt(key, Some(item)).transpose()?;
             let is_id =
                 item.as_ref().map_or(key.starts_with(PREFIX), |it| is_marker(key, &it.data));
-            let is_hidden = is_id && !self.prefix.starts_with(PREFIX);
+            let is_hidden = is_id && !self.prefix.starts_with(PREFIX)
+                || key.starts_with(RECEIPT_PREFIX) && !self.prefix.starts_with(RECEIPT_PREFIX);
             (!is_hidden).then(|| (key.to_owned(), item))
         };
         let found = page.entries.into_iter().filter_map(own).collect();
