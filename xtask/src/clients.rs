@@ -172,6 +172,7 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
             .context("the README has no commands")?;
         run(&project, &format!("export {own_binary}\n{block}"))?;
     }
+    tools::debian(&tools::absent(&[("javac", "default-jdk-headless"), ("mvn", "maven")]))?;
     run(
         Path::new("tests/apps/java"),
         &format!("{own_binary} mvn --batch-mode --quiet compile exec:exec"),

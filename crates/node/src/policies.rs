@@ -44,6 +44,8 @@ pub struct Policies<'a> {
     resources: Vec<&'a Resiliency>,
     /// The shared rate limits, and the namespace of the apps that share them.
     limits: Option<(Arc<SharedLimits>, &'a str)>,
+    /// The policies that are defined and have no effect.
+    pub(crate) off: Vec<(PolicyKind, &'a str)>,
 }
 
 /// The policies that apply to one target.
@@ -81,6 +83,16 @@ impl<'a> Policies<'a> {
             all.defined.entry(*kind).or_default().insert(name, policy);
         }
         all
+    }
+
+    /// Turns the policies off for whose kind and name `is_off` holds.
+    pub(crate) fn without(mut self, is_off: impl Fn(PolicyKind, &str) -> bool) -> Self {
+        for (kind, policies) in &self.defined {
+            self.off.extend(
+                policies.keys().filter(|name| is_off(*kind, name)).map(|name| (*kind, *name)),
+            );
+        }
+        self
     }
 
     /// Shares rate limits among the processes of `namespace`, through `limits`.
@@ -227,7 +239,9 @@ impl<'a> Policies<'a> {
         };
         let defined = self.defined.get(&kind)?;
         let found = names.iter().find_map(|name| defined.get_key_value(name.as_str()));
-        found.map(|(name, policy)| (*name, *policy))
+        found
+            .map(|(name, policy)| (*name, *policy))
+            .filter(|(name, _)| !self.off.contains(&(kind, name)))
     }
 
     fn effective(

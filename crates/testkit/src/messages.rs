@@ -1,6 +1,7 @@
 //! The messages of the test routes that `simulate` uses too.
 
 use crate::{fault::Fault, interaction::Interaction};
+use outrigger_kernel::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -8,6 +9,8 @@ use std::collections::BTreeMap;
 pub(crate) const ROUTES: &str = "/v1.0-alpha1/test/";
 /// The error code of a runtime in which something stays in flight.
 pub(crate) const NOT_SETTLED: &str = "ERR_TEST_NOT_SETTLED";
+/// `advance` and `finish` may take this many times their timeout, as long as nothing hangs.
+pub(crate) const TIMEOUTS_PER_MOVE: u32 = 10;
 
 /// The line that the runtime prints when its apps are ready.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -55,4 +58,7 @@ pub(crate) struct Unfinished {
     pub(crate) detail: String,
     /// Whether it has failed. Otherwise it only waits.
     pub(crate) failing: bool,
+    /// When a job or reminder that has not failed is due.
+    #[serde(skip)]
+    pub(crate) due: Option<Wall>,
 }

@@ -2,7 +2,10 @@
 
 use super::Kit;
 use anyhow::Result;
-use outrigger_tests::app::{App, Reply, subscriptions};
+use outrigger_tests::{
+    app::{App, Reply, subscriptions},
+    http,
+};
 use serde_json::json;
 use std::{
     sync::{Arc, Mutex},
@@ -17,6 +20,15 @@ spec:
   steps:
     - {name: open, call: {app: shop, path: /open}, compensate: {call: {app: shop, path: /close}}}
     - {name: pay, wait: {signal: paid}, timeout: 720h}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Resiliency
+metadata: {name: strict}
+spec:
+  policies:
+    circuitBreakers: {touchy: {trip: consecutiveFailures > 1, timeout: 10m}}
+  targets:
+    apps: {shop: {circuitBreaker: touchy}}
 ";
 
 /// An app with a subscription and actors. Its handlers wait while the test holds the lock.
@@ -132,6 +144,72 @@ fn finish_runs_retries_and_names_what_never_ends() -> Result<()> {
 }
 
 #[test]
+fn a_frequent_job_makes_no_other_work_late() -> Result<()> {
+    let (_app, kit, _) = app(Duration::ZERO)?;
+    kit.post("/v1.0/jobs/always", json!({ "schedule": "@every 1m" }))?;
+    kit.post("/v1.0/jobs/once", json!({ "dueTime": "72h", "ttl": "1m" }))?;
+    kit.post("/v1.0/jobs/thrice", json!({ "schedule": "@every 30h", "repeats": 3 }))?;
+    kit.post("/v1.0/publish/pubsub/orders?metadata.deliverAfter=80h", json!(1))?;
+    assert_eq!(kit.control("finish", json!({}))?["unfinished"], json!([]));
+    let mut paths = kit.listed("calls", "", "path")?;
+    paths.retain(|path| path != "/job/always");
+    assert_eq!(paths, ["/job/thrice", "/job/thrice", "/job/once", "/on/orders", "/job/thrice"]);
+    Ok(())
+}
+
+#[test]
+fn finish_waits_for_a_timer_and_for_the_retry_of_a_recurring_job() -> Result<()> {
+    let (_app, kit, _) = app(Duration::ZERO)?;
+    kit.control("faults", json!({ "fault": "fail", "operation": "job" }))?;
+    kit.post("/v1.0/jobs/daily", json!({ "dueTime": "0s", "schedule": "@every 24h" }))?;
+    kit.control("finish", json!({}))?;
+    assert_eq!(kit.listed("calls", "", "path")?, ["/job/daily"]);
+    kit.post("/v1.0/actors/cart/1/timers/tick", json!({ "dueTime": "10m" }))?;
+    kit.control("finish", json!({}))?;
+    assert_eq!(kit.listed("calls", "path=*/tick", "status")?, [200]);
+    Ok(())
+}
+
+#[test]
+fn work_that_is_expected_to_wait_hides_no_other() -> Result<()> {
+    let (_app, kit, _) = app(Duration::ZERO)?;
+    for (job, unfinished) in [("first", 0), ("second", 2)] {
+        kit.post(&format!("/v1.0/jobs/{job}"), json!({ "dueTime": "9000h" }))?;
+        let finished = kit.control("finish", json!({ "expected": ["job of shop"] }))?;
+        assert_eq!(finished["unfinished"].as_array().map(Vec::len), Some(unfinished));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_breaker_does_not_stay_open_over_the_jumps() -> Result<()> {
+    let (_app, kit, _) = app(Duration::ZERO)?;
+    kit.control("stubs", json!({ "target": "shop", "path": "/open", "status": 503, "times": 3 }))?;
+    kit.post("/v1.0-alpha1/sagas/trial/start", json!({}))?;
+    kit.advance("1d")?;
+    assert_eq!(kit.listed("calls", "", "status")?, [503, 503, 503, 200]);
+    Ok(())
+}
+
+#[test]
+fn a_handler_stays_in_flight_when_its_caller_has_given_up() -> Result<()> {
+    let (_app, kit, gate) = app(Duration::ZERO)?;
+    let closed = gate.lock();
+    let response = http::send(
+        kit.port,
+        "POST",
+        "/v1.0/invoke/shop/method/slow",
+        &[("outrigger-timeout-ms", "1000")],
+        b"",
+    )?;
+    assert_eq!(response.status, 504);
+    let refused = kit.try_post("/v1.0-alpha1/test/settle", json!({ "timeout": 1 }))?;
+    assert!(refused.text().contains("call /slow"), "{}", refused.text());
+    drop(closed);
+    kit.control("settle", json!({})).map(drop)
+}
+
+#[test]
 fn a_wrong_request_names_its_mistake() -> Result<()> {
     let kit = Kit::start("", &[])?;
     for (body, message) in [
@@ -159,6 +237,11 @@ fn a_receipt_expires_with_its_inbox_id() -> Result<()> {
     )?;
     let status =
         |id| kit.get(&format!("/v1.0/state/statestore/outrigger-receipt:{id}")).map(|it| it.status);
+    let listed = |prefix| {
+        kit.get(&format!("/v1.0-alpha1/state/statestore?prefix={prefix}"))
+            .map(|it| it.text().contains("receipt:a"))
+    };
+    assert_eq!([listed("")?, listed("outrigger-receipt:")?], [false, true]);
     kit.advance("6d23h")?;
     assert_eq!(status("a")?, 200);
     kit.advance("1h")?;

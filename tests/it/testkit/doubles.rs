@@ -52,6 +52,16 @@ fn external_systems_are_stubs_unless_they_are_named() -> Result<()> {
 }
 
 #[test]
+fn external_systems_are_not_even_probed() -> Result<()> {
+    let real = std::net::TcpListener::bind("127.0.0.1:0")?;
+    real.set_nonblocking(true)?;
+    let kit = Kit::start(&external_systems(real.local_addr()?.port()), &[])?;
+    kit.control("settle", json!({ "quiet": 1 }))?;
+    assert!(real.accept().is_err());
+    Ok(())
+}
+
+#[test]
 fn a_stub_adds_an_app_and_counted_ones_come_first() -> Result<()> {
     let kit = Kit::start("", &[])?;
     for stub in [

@@ -6,7 +6,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use outrigger_tests::{Folder, wait::eventually};
+use outrigger_tests::{Folder, tools, wait::eventually};
 use serde_json::json;
 use std::{
     fs,
@@ -86,5 +86,22 @@ fn an_interrupted_simulation_leaves_no_process() -> Result<()> {
         assert_eq!(simulation.wait_with_output()?.status.code(), code);
         eventually("the end of all processes", || survivors(&home).is_empty().then_some(()));
     }
+    Ok(())
+}
+
+#[test]
+fn commands_and_settings_lead_to_the_test_runtime_and_not_to_a_real_one() -> Result<()> {
+    let home = Folder::new("beside")?;
+    let real = std::net::TcpListener::bind("127.0.0.1:0")?;
+    real.set_nonblocking(true)?;
+    let port = real.local_addr()?.port();
+    home.write("outrigger.yaml", &format!("{{http: {{port: {port}}}, app: {{port: {port}}}}}"))?;
+    let binary = fs::canonicalize(tools::binary()?)?;
+    let scenario = format!("{binary:?} state set statestore paid 1990 --app-id shop");
+    let check = "curl -s localhost:$DAPR_HTTP_PORT/v1.0/state/statestore/paid; false";
+    let output = simulate(&home, [SERVE, &scenario, check], "30s")?.wait_with_output()?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    ensure!(said.contains("wrong without any fault") && said.contains("1990"), "{said}");
+    assert!(real.accept().is_err());
     Ok(())
 }

@@ -21,6 +21,9 @@ const MISTAKES: [(&str, &str); 12] = [
     ("activity_not_idempotent", "charged 3980"),
 ];
 
+/// The same search on a machine of any speed.
+const ALL_SINGLE_FAULTS: &[&str] = &["--depth", "1", "--budget", "10m"];
+
 /// Returns the exit code and all output. Each app is one module, which also has its files, its scenario and its check.
 fn simulate(
     home: &Folder,
@@ -48,9 +51,10 @@ fn finds_only_the_mistake((name, finding): (&str, &str), more: &[&str]) -> Resul
     let home = Folder::new("mistake")?;
     for (is_corrected, code, text) in [(false, 1, finding), (true, 0, "0 failures")] {
         let watch = Stopwatch::start();
-        let (found, report) = simulate(&home, name, is_corrected, more)?;
+        let (found, report) =
+            simulate(&home, name, is_corrected, &[more, ALL_SINGLE_FAULTS].concat())?;
         ensure!(
-            found == Some(code) && report.contains(text),
+            found == Some(code) && report.contains(text) && !report.contains("UNTRIED"),
             "{name}, corrected: {is_corrected}, exit code {found:?}:\n{report}"
         );
         let tried = report.lines().find(|line| line.starts_with("Tried")).unwrap_or_default();
@@ -80,12 +84,18 @@ fn a_failure_is_drawn_reported_as_junit_and_replayed() -> Result<()> {
 
 #[test]
 fn work_that_never_ends_is_a_failure() -> Result<()> {
-    finds_only_the_mistake(MISTAKES[4], &["--faults", "outage", "--depth", "1"])
+    finds_only_the_mistake(MISTAKES[4], &["--faults", "outage"])
 }
 
 #[test]
 fn an_app_on_grpc_is_killed_between_two_saves() -> Result<()> {
-    finds_only_the_mistake(MISTAKES[10], &["--faults", "kill-after", "--depth", "1"])
+    finds_only_the_mistake(MISTAKES[10], &["--faults", "kill-after"])
+}
+
+#[test]
+fn a_retry_in_the_background_is_waited_for() -> Result<()> {
+    let mistake = ("retry_in_the_background", "lose-response,shop,statestore,transaction");
+    finds_only_the_mistake(mistake, &["--faults", "fail,lose-response"])
 }
 
 #[test]

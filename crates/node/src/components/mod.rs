@@ -86,8 +86,9 @@ pub(super) async fn build(
         Body::Resiliency(resiliency) => Some(&**resiliency),
         _ => None,
     });
-    let policies =
-        Policies::new(resiliencies.collect()).sharing(node.engines.limits(), &app.namespace);
+    let policies = Policies::new(resiliencies.collect())
+        .sharing(node.engines.limits(), &app.namespace)
+        .without(|kind, name| sandbox::is_policy_off(&*node.world, kind, name));
     let components = loaded.components(&app.id, &app.namespace).into_iter();
     let confined = Vec::from_iter(components.map(|it| sandbox::confined(&*node.world, it)));
     let components = Vec::from_iter(confined.iter().map(|it| &**it));
@@ -98,6 +99,9 @@ pub(super) async fn build(
     assembly.previous = previous.map(|(components, _)| components);
     assembly.built = policies.components(&*node.world)?;
     assembly.notices = loaded.home_folder_notices(app);
+    assembly.notices.extend(policies.off.iter().map(|(_, name)| {
+        format!("the policy {name} is off, since it would not follow the test's clock; --real {name} turns it on")
+    }));
     let mut builder = Builder {
         node,
         app,
@@ -316,6 +320,8 @@ impl Builder<'_> {
             Some(ping) => Some(Probe::new(Arc::clone(ping))),
             None => Probe::connecting(addresses.clone()),
         });
+        // A test runtime does not even connect to external systems.
+        let probe = probe.filter(|_| self.node.world.sandbox().is_none());
         self.assembly.built.probes.extend(probe.map(|probe| (name.clone(), probe)));
         self.assembly.built.registered.push(Registered {
             name: name.clone(),

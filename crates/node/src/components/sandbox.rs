@@ -8,14 +8,19 @@ use outrigger_bindings::{BindingError, Output, Request, Response, api::BindingCo
 use outrigger_calls::{Base, OutboundClient, Timeouts, body};
 use outrigger_command::failure::Failure;
 use outrigger_kernel::{BoxFuture, Deadline, World};
-use outrigger_resources::{Component, ComponentBlock, Direction, json::Json, spellings::url};
+use outrigger_resources::{
+    Component, ComponentBlock, Direction, PolicyKind, json::Json, spellings::url,
+};
 use outrigger_server::names;
 use std::{borrow::Cow, sync::Arc};
 
 /// The domain of the hosts at which the stubs of bindings are called.
 pub const BINDING_DOMAIN: &str = ".binding.invalid";
 /// The bindings that reach no other system, or only through HTTP.
-const CONFINED_BINDINGS: [&str; 3] = ["bindings.cron", "bindings.localstorage", "bindings.http"];
+const CONFINED_BINDINGS: [&str; 2] = ["bindings.cron", "bindings.http"];
+/// These policies remember the last seconds of real time. Over a jump of the clock, a breaker would stay open for days.
+const POLICIES_IN_REAL_TIME: [PolicyKind; 4] =
+    [PolicyKind::CircuitBreaker, PolicyKind::RateLimit, PolicyKind::Throttle, PolicyKind::Cache];
 /// The operations that the usual bindings have.
 const OPERATIONS: [&str; 10] = [
     "create",
@@ -46,13 +51,24 @@ pub(super) fn confined<'a>(world: &dyn World, component: &'a Component) -> Cow<'
     Cow::Owned(component)
 }
 
+/// Whether a policy has no effect in `world`.
+pub(super) fn is_policy_off(world: &dyn World, kind: PolicyKind, name: &str) -> bool {
+    POLICIES_IN_REAL_TIME.contains(&kind) && !is_real(world, name)
+}
+
+fn is_real(world: &dyn World, name: &str) -> bool {
+    world.sandbox().is_none_or(|it| it.stub_address(name).is_none())
+}
+
 impl Builder<'_> {
     /// Adds a stub in place of `component`, if that is a binding that gets one. Returns whether it did.
     pub(super) fn add_stub(&mut self, component: &Component) -> Result<bool, Failure> {
         let name = &component.head.name;
         let kind = component.type_name.as_str();
-        let has_stub = self.node.world.sandbox().is_some_and(|it| it.stub_address(name).is_some());
-        if !has_stub || !kind.starts_with("bindings.") || CONFINED_BINDINGS.contains(&kind) {
+        if is_real(&*self.node.world, name)
+            || !kind.starts_with("bindings.")
+            || CONFINED_BINDINGS.contains(&kind)
+        {
             return Ok(false);
         }
         let stub = StubBinding {

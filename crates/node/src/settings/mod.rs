@@ -113,6 +113,11 @@ impl Layers {
         lost.map_or(Ok(()), |typo| Err(typo.refusal()))
     }
 
+    /// Removes the value of `key`, whatever has set it.
+    pub fn unset(&mut self, key: &str) {
+        self.entries.remove(row(key).key);
+    }
+
     /// Removes the values of `keys` that flags have set; returns the names of those flags.
     pub fn drop_flags(&mut self, keys: &[&str]) -> Vec<String> {
         let mut dropped = Vec::new();

@@ -1,13 +1,13 @@
 //! One app of a test runtime: its sidecar, the proxies around that, and the state of its process.
 
 use super::{
-    AppPlan, Runtime, bind,
+    AppPlan, Runtime, bind, describe,
     message::is_grpc,
     proxy::{self, Leg, Outcome},
     supervisor,
 };
 use crate::{locked, messages::AppPorts};
-use http::{HeaderMap, HeaderValue, Request, Uri};
+use http::{HeaderMap, HeaderValue, Request, Uri, request::Parts};
 use nix::{
     sys::signal::{Signal, killpg},
     unistd::Pid,
@@ -55,6 +55,7 @@ pub(super) struct ProcessState {
     /// Set once it listens.
     pub(super) channel: Option<Arc<AppChannel>>,
     pub(super) has_made_request: bool,
+    pub(super) has_asked_for_work: bool,
     /// How many streams of work it has opened.
     pub(super) streams: usize,
     pub(super) sessions: BTreeSet<String>,
@@ -139,9 +140,11 @@ impl App {
         });
     }
 
-    pub(super) fn note_request(&self, is_work_stream: bool) {
+    pub(super) fn note_request(&self, head: &Parts) {
+        let is_work_stream = describe::is_work_stream(head);
         self.process.send_modify(|process| {
             process.has_made_request = true;
+            process.has_asked_for_work |= is_work_stream || describe::is_pull(head);
             process.streams += usize::from(is_work_stream);
         });
     }

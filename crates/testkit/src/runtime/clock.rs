@@ -1,9 +1,10 @@
 //! Settling, and moving the clock from one due time to the next.
 
 use super::{Runtime, app::Stage, routes::RouteError};
-use crate::{locked, messages::Unfinished};
+use crate::{locked, messages::TIMEOUTS_PER_MOVE};
 use outrigger_coordination::Sessions;
 use outrigger_kernel::{Deadline, Mono, Wall, World};
+use outrigger_server::clock::rfc3339;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -12,21 +13,17 @@ const PAUSES_MAX: Duration = Duration::from_secs(1);
 /// How long workflows wait for the worker of an app that has just started.
 const WORKER_CONNECTS_WITHIN: Duration = Duration::from_secs(5);
 /// The resolution of the store's time.
-const TICK: Duration = Duration::from_millis(1);
-/// `finish` makes this many exact jumps. After that, each is at least twice as long as the last, so that endless retries and
-/// frequent jobs do not keep it from its horizon.
-const EXACT_JUMPS: usize = 60;
-const FIRST_LONG_JUMP: Duration = Duration::from_secs(60);
-/// Work that nothing scheduled will move gets this much real time, for apps that poll.
-const LAST_CHANCE: Duration = Duration::from_secs(2);
-const LAST_CHANCE_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const TICK: Duration = Duration::from_millis(1);
 /// The longest pause before a retry, with its jitter.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(70);
 
 /// How long to wait, in real time.
 #[derive(Clone, Copy)]
 pub(super) struct Patience {
-    pub(super) until: Deadline,
+    /// When the test has asked.
+    pub(super) since: Mono,
+    /// For the work of one due time.
+    pub(super) timeout: Duration,
     /// For how long nothing must have happened. That covers what apps do in the background, of which the runtime cannot know.
     pub(super) quiet: Duration,
 }
@@ -38,6 +35,7 @@ impl Runtime {
 
     /// Waits until nothing is due or in flight. No task runs between that finding and the return.
     pub(super) async fn settle(&self, patience: Patience) -> Result<(), RouteError> {
+        let until = Deadline::after(&*self.world, patience.timeout);
         loop {
             let awaits_worker = self.awaits_worker().await?;
             let is_idle = self.world.is_idle().await;
@@ -47,7 +45,7 @@ impl Runtime {
                 None if is_idle && self.is_quiet(patience.quiet) => return Ok(()),
                 None => "new work keeps coming".to_owned(),
             };
-            if patience.until.expired(self.now()) {
+            if until.expired(self.now()) {
                 return Err(RouteError::NotSettled(what));
             }
             if is_idle {
@@ -63,7 +61,7 @@ impl Runtime {
     }
 
     /// Describes something that is in flight.
-    fn in_flight(&self) -> Result<Option<String>, RouteError> {
+    pub(super) fn in_flight(&self) -> Result<Option<String>, RouteError> {
         let apps = self.apps();
         for app in &apps {
             match app.stage() {
@@ -112,58 +110,24 @@ impl Runtime {
             let left = target.since(self.world.wall());
             if left.is_zero() {
                 return Ok(());
-            } else if patience.until.expired(self.now()) {
-                return Err(RouteError::NotSettled(format!(
-                    "so much is scheduled that the clock has not reached its target; {left:?} are left"
-                )));
             }
+            self.check_total_time(patience)?;
             self.jump(self.world.next_due().map_or(left, |next| next.min(left))).await?;
         }
     }
 
-    /// Moves the clock until all work has ended, except that with the names `ignored`. Returns the work that is left at `horizon`.
-    pub(super) async fn finish(
-        &self,
-        horizon: Wall,
-        ignored: &[String],
-        patience: Patience,
-    ) -> Result<Vec<Unfinished>, RouteError> {
-        let mut jumps = 0;
-        let mut shortest_jump = Duration::ZERO;
-        let mut last_chance = None;
-        let mut quiet = patience.quiet;
-        loop {
-            self.settle(Patience { quiet, ..patience }).await?;
-            let next = self.world.next_due();
-            let mut unfinished = self.unfinished().await?;
-            unfinished.retain(|work| work.failing || !ignored.contains(&work.name));
-            if unfinished.is_empty() && quiet == patience.quiet {
-                return Ok(unfinished);
-            }
-            // The quiet time is spent before the first jump and after the last, not between them.
-            quiet = if unfinished.is_empty() { patience.quiet } else { Duration::ZERO };
-            if unfinished.is_empty()
-                || self.resume_after_outage().await?
-                || self.in_flight()?.is_some()
-            {
-                continue;
-            }
-            let left = horizon.since(self.world.wall());
-            if let Some(next) = next.filter(|next| *next < left) {
-                self.jump(next.max(shortest_jump).min(left)).await?;
-                jumps += 1;
-                if jumps >= EXACT_JUMPS {
-                    shortest_jump = (2 * shortest_jump).max(FIRST_LONG_JUMP);
-                }
-            } else if last_chance
-                .get_or_insert(Deadline::after(&*self.world, LAST_CHANCE))
-                .expired(self.now())
-            {
-                return Ok(unfinished);
-            } else {
-                self.world.real.sleep(LAST_CHANCE_INTERVAL).await;
-            }
+    /// Fails if the clock has been moving for too long, although nothing hangs.
+    pub(super) fn check_total_time(&self, patience: Patience) -> Result<(), RouteError> {
+        let taken = self.now().since(patience.since);
+        if taken < patience.timeout.saturating_mul(TIMEOUTS_PER_MOVE) {
+            return Ok(());
         }
+        let latest =
+            self.journal.latest_callback().map(|it| format!(", such as {it},")).unwrap_or_default();
+        Err(RouteError::NotSettled(format!(
+            "so much work recurs{latest} that after {taken:.0?} the clock has only reached {}",
+            rfc3339(self.world.wall())
+        )))
     }
 
     /// Jumps to the retry of a step or delivery that has just failed, if there is one. Calls may be in flight, since their handlers
@@ -180,7 +144,7 @@ impl Runtime {
         }
     }
 
-    async fn jump(&self, by: Duration) -> Result<(), RouteError> {
+    pub(super) async fn jump(&self, by: Duration) -> Result<(), RouteError> {
         let by = Duration::from_millis(by.as_nanos().div_ceil(TICK.as_nanos()) as u64).max(TICK);
         let apps = self.apps();
         let has_owner = |session: &str| {
@@ -189,7 +153,7 @@ impl Runtime {
         // The store is in memory, so this does not wait. It must not yield for fairness either.
         tokio::task::unconstrained(Sessions::prepare_jump(&self.store, by, has_owner)).await?;
         self.world.jump(by);
-        self.journal.note_progress();
+        self.journal.note_jump();
         Ok(())
     }
 }

@@ -1,7 +1,10 @@
 //! Tells which [`Interaction`] a request is. What the runtime and the SDKs exchange for their own sake, such as probes, is none.
 
 use super::message::{grpc_message, header, is_grpc};
-use crate::interaction::{INVOKE, Interaction, Kind, TEST};
+use crate::{
+    fault::fits,
+    interaction::{INVOKE, Interaction, Kind, TEST},
+};
 use bytes::Bytes;
 use http::{Method, request::Parts};
 use outrigger_node::BLOCKS;
@@ -45,6 +48,11 @@ fn rpc_name(head: &Parts) -> Option<&str> {
 /// Whether an app opens a stream on which it gets work.
 pub(super) fn is_work_stream(head: &Parts) -> bool {
     rpc_name(head).is_some_and(|name| name.starts_with("Subscribe") || name == "GetWorkItems")
+}
+
+/// Whether an app pulls events.
+pub(super) fn is_pull(head: &Parts) -> bool {
+    fits("/v1.0-alpha1/topics/*/receive", head.uri.path())
 }
 
 fn short_name(operation: &str) -> &str {

@@ -41,7 +41,7 @@ struct State {
     faults: Vec<ArmedFault>,
     /// When an interaction other than a read last began or ended.
     progressed_at: Mono,
-    /// Whether the last interaction that the runtime would retry has failed.
+    /// Whether the last interaction that the runtime would retry has failed, and the clock has not jumped since.
     awaits_retry: bool,
 }
 
@@ -67,28 +67,41 @@ struct ArmedFault {
     fault: Fault,
     /// How many interactions have matched it.
     seen: usize,
-    /// During an outage: the subject and idempotency key of the attempts, and how many more fail.
-    outage: Option<([String; 2], usize)>,
+    outage: Option<Outage>,
+}
+
+/// The request whose retries fail too.
+struct Outage {
+    subject: String,
+    idempotency_key: String,
+    attempts_left: usize,
 }
 
 impl ArmedFault {
     fn hits(&mut self, interaction: &Interaction, key: &str) -> bool {
-        if !self.fault.matches(interaction) {
+        let is_its_turn = self.seen + 1 == self.fault.occurrence.get();
+        // An interaction takes one fault, so a second waits for the next.
+        if !self.fault.matches(interaction) || is_its_turn && interaction.fault.is_some() {
             return false;
         }
         self.seen += 1;
-        let request = [interaction.subject.clone(), key.to_owned()];
-        if self.seen == self.fault.occurrence.get() {
-            self.outage =
-                (self.fault.kind == FaultKind::Outage).then_some((request, OUTAGE_ATTEMPTS - 1));
-            return true;
+        if is_its_turn && self.fault.kind == FaultKind::Outage {
+            self.outage = Some(Outage {
+                subject: interaction.subject.clone(),
+                idempotency_key: key.to_owned(),
+                attempts_left: OUTAGE_ATTEMPTS,
+            });
         }
         match &mut self.outage {
-            Some((failing, left @ 1..)) if *failing == request => {
-                *left -= 1;
+            Some(outage)
+                if outage.attempts_left > 0
+                    && outage.subject == interaction.subject
+                    && outage.idempotency_key == key =>
+            {
+                outage.attempts_left -= 1;
                 true
             }
-            _ => false,
+            _ => is_its_turn,
         }
     }
 }
@@ -112,12 +125,7 @@ impl Journal {
         let key = header(&head.headers, names::IDEMPOTENCY_KEY);
         for armed in &mut state.faults {
             if armed.hits(&interaction, key) {
-                if interaction.fault.is_none() {
-                    interaction.fault = Some(armed.fault.kind);
-                } else if armed.seen == armed.fault.occurrence.get() {
-                    // An interaction takes one fault, so this one waits for the next.
-                    armed.seen -= 1;
-                }
+                interaction.fault.get_or_insert(armed.fault.kind);
             }
         }
         let request = interaction.kind.is_callback().then(|| RecordedRequest {
@@ -189,6 +197,20 @@ impl Journal {
 
     pub(super) fn note_progress(&self) {
         locked(&self.state).progressed_at = self.world.mono();
+    }
+
+    pub(super) fn note_jump(&self) {
+        self.note_progress();
+        locked(&self.state).awaits_retry = false;
+    }
+
+    pub(super) fn latest_callback(&self) -> Option<Interaction> {
+        locked(&self.state)
+            .ended
+            .values()
+            .map(|entry| &entry.interaction)
+            .rfind(|it| it.kind.is_callback())
+            .cloned()
     }
 
     pub(super) fn awaits_retry(&self) -> bool {

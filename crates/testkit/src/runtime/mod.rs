@@ -2,7 +2,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `world.rs`, `clock.rs` | the clock that jumps; when it does |
+//! | `world.rs`, `clock.rs`, `finish.rs` | the clock that jumps; when it does |
 //! | `app.rs`, `supervisor.rs` | an app behind its proxies; its process |
 //! | `proxy.rs`, `message.rs`, `describe.rs` | passing requests on, and telling what they are |
 //! | `journal.rs` | the record of interactions, and which get a fault |
@@ -13,6 +13,7 @@ mod app;
 mod clock;
 mod describe;
 mod external;
+mod finish;
 mod journal;
 mod message;
 mod proxy;
@@ -67,7 +68,7 @@ pub struct SandboxArgs {
     /// Replace this app with a stub, or add it as one.
     #[arg(long = "stub", value_name = "APP", value_delimiter = ',')]
     pub(crate) stubs: Vec<String>,
-    /// Really call this endpoint, binding or host. All others are stubs.
+    /// Really call this endpoint, binding or host, with all else on that host. For a circuit breaker, rate limit or cache: turn it on.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(crate) real: Vec<String>,
     /// How long anything may hang: the start of an app, a handler or a command.
@@ -246,7 +247,8 @@ impl Runtime {
         if served_by_test.is_empty() {
             drop(
                 self.settle(Patience {
-                    until: Deadline::after(&*self.world, SETTLES_WITHIN),
+                    since: self.world.mono(),
+                    timeout: SETTLES_WITHIN,
                     quiet: Duration::ZERO,
                 })
                 .await,

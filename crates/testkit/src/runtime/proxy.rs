@@ -27,7 +27,7 @@ use outrigger_kernel::{
     sandbox::{InFlight, sleep_until_due},
 };
 use std::{sync::Arc, time::Duration};
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, sync::oneshot};
 
 /// A delayed request goes on when nothing else has happened for this long, or at the latest after the second time.
 const OVERTAKEN_AFTER: Duration = Duration::from_millis(200);
@@ -99,7 +99,7 @@ impl Proxy {
                     app.add_token(&mut head.headers);
                     head.headers.insert(OF_TEST, HeaderValue::from_static("true"));
                 }
-                Leg::FromApp(app) => app.note_request(describe::is_work_stream(&head)),
+                Leg::FromApp(app) => app.note_request(&head),
                 Leg::ToApp(_) | Leg::ToExternal => {}
             }
             if describe::is_work_stream(&head) {
@@ -113,6 +113,15 @@ impl Proxy {
                 head.headers.remove(OF_TEST);
             }
             let open = self.runtime.journal.begin(interaction, &head, &payload);
+            // A handler goes on when its caller gives up, so it has to stay in flight.
+            if matches!(self.leg, Leg::ToApp(_)) {
+                let (sender, outcome) = oneshot::channel();
+                let world = Arc::clone(&self.runtime.world.real);
+                let handling =
+                    async move { drop(sender.send(self.with_fault(open, head, content).await)) };
+                drop(world.spawn("request to an app", Box::pin(handling)));
+                return outcome.await?;
+            }
             self.with_fault(open, head, content).await
         })
     }

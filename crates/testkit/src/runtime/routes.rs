@@ -3,7 +3,8 @@
 use super::{
     AppPlan, Runtime,
     app::App,
-    clock::Patience,
+    clock::{Patience, TICK},
+    finish::Exceptions,
     journal::{self, Entry},
     message::{error_response, json_response},
     stubs::{Stub, fits_method, fits_path},
@@ -14,7 +15,7 @@ use crate::{
 };
 use http::{Response, StatusCode, request::Parts};
 use outrigger_calls::{Body, body};
-use outrigger_kernel::{Deadline, Wall, World, sandbox};
+use outrigger_kernel::{Wall, World, sandbox};
 use outrigger_keyspace::StoreFault;
 use outrigger_node::settings::{Layers, app::AppSettings};
 use outrigger_resources::json::{Json, without_bom};
@@ -75,6 +76,7 @@ struct ClockRequest {
     to: Option<String>,
     within: Option<Span>,
     ignore: Vec<String>,
+    expected: Vec<String>,
 }
 
 pub(super) async fn handle(runtime: &Arc<Runtime>, head: Parts, content: Body) -> Response<Body> {
@@ -155,7 +157,8 @@ async fn move_clock(
 ) -> Result<Json, RouteError> {
     let world = &*runtime.world;
     let patience = Patience {
-        until: Deadline::after(world, request.timeout.map_or(runtime.timeout, |it| it.0)),
+        since: world.mono(),
+        timeout: request.timeout.map_or(runtime.timeout, |it| it.0),
         quiet: request.quiet.map_or(Duration::ZERO, |it| it.0),
     };
     let after = |span: Duration| -> Result<Wall, RouteError> {
@@ -169,7 +172,8 @@ async fn move_clock(
     match (verb, request.by, request.to) {
         ("settle", None, None) => {}
         ("advance", Some(by), None) => {
-            runtime.advance(after(by.0 + Duration::from_millis(1))?, patience).await?
+            // Due times are rounded up, and a timer of exactly this length is to fire.
+            runtime.advance(after(by.0 + TICK)?, patience).await?
         }
         ("advance", None, Some(to)) => {
             let to = clock::instant(&to).ok_or_else(|| {
@@ -185,7 +189,8 @@ async fn move_clock(
         }
         ("finish", None, None) => {
             let horizon = after(request.within.map_or(HORIZON, |it| it.0))?;
-            let unfinished = runtime.finish(horizon, &request.ignore, patience).await?;
+            let exceptions = Exceptions { ignored: request.ignore, expected: request.expected };
+            let unfinished = runtime.finish(horizon, &exceptions, patience).await?;
             return Ok(Json::of(&Finished { now: now(runtime), unfinished }));
         }
         _ => {

@@ -18,8 +18,10 @@ use tokio::net::TcpStream;
 
 /// Every test waits for its apps, so ports are looked for more often than by `run`.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// An app without a configured port that has called the runtime gets this long to listen, before it counts as one that never will.
+/// An app without a configured port that has asked for work gets this long to listen, before it counts as one that never will.
 const LISTENS_WITHIN: Duration = Duration::from_secs(1);
+/// One that has made only other requests, as for its secrets, gets this much more.
+const STARTS_WITHIN: Duration = Duration::from_secs(5);
 /// How long a restarted app gets to open the streams that it had.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
 const CRASHES_MAX: usize = 5;
@@ -118,6 +120,7 @@ impl Supervisor {
                     process.stop(self.runtime.grace).await;
                     return Ok(());
                 }
+                // This never completes: it only watches the process for as long as that lives.
                 _ = join(self.watch(pid), pending::<()>()) => continue,
             };
             let ended = self.app.process.send_replace(ProcessState::default());
@@ -153,6 +156,8 @@ impl Supervisor {
         let mut state = self.app.process.subscribe();
         let works_without_port = async {
             drop(state.wait_for(|it| it.has_made_request).await);
+            let until = Deadline::after(&**self.world(), STARTS_WITHIN);
+            drop(within(&**self.world(), until, state.wait_for(|it| it.has_asked_for_work)).await);
             let wait = if self.streams > 0 { Duration::ZERO } else { LISTENS_WITHIN };
             self.world().sleep(wait).await;
         };

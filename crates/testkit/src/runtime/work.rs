@@ -5,6 +5,7 @@ use crate::{fault::INJECTED, messages::Unfinished};
 use bytes::Bytes;
 use outrigger_events::{AnyBroker, Broker, api::PubsubComponent};
 use outrigger_resources::{json::Json, spellings::url};
+use outrigger_server::clock;
 use outrigger_server::registry::forward::{ForwardedRequest, serve_forwarded};
 use serde::Serialize;
 use serde_json::Value;
@@ -44,6 +45,7 @@ impl Instance {
             name: format!("workflow {}", self.name),
             detail,
             failing: self.needs_operator(),
+            due: None,
         }
     }
 }
@@ -98,34 +100,39 @@ async fn instances(app: &App) -> Result<Vec<Instance>, RouteError> {
     Ok(instances)
 }
 
-/// The jobs and reminders that happen once, and the commits that are in doubt.
+/// The jobs and reminders that have an end or await a retry, and the commits that are in doubt.
 async fn scheduled(app: &App) -> Result<Vec<Unfinished>, RouteError> {
     let mut unfinished = Vec::new();
-    let mut add = |kind: &str, name: &Value, failure: &Value| {
+    let mut add = |kind: &str, name: &Value, next_time: &Value, failure: &Value| {
         let detail =
             format!("{} has not ended. {}", text(name), text(failure)).trim_end().to_owned();
         unfinished.push(Unfinished {
             name: format!("{kind} of {}", app.id()),
             detail,
             failing: failure.is_string(),
+            due: clock::instant(text(next_time)).filter(|_| !failure.is_string()),
         });
     };
     for job in list(app, "jobs?", "jobs").await? {
-        if text(&job["schedule"]).is_empty() && job["nextTime"].is_string() {
-            add("job", &job["name"], &job["lastResult"]["error"]);
+        let failure = &job["lastResult"]["error"];
+        let has_end = text(&job["schedule"]).is_empty() || job["repeats"].as_u64() > Some(0);
+        if job["nextTime"].is_string() && (has_end || failure.is_string()) {
+            add("job", &job["name"], &job["nextTime"], failure);
         }
     }
     for hosted in list(app, "actors?", "hosts").await?.iter().filter(|it| it["app"] == app.id()) {
         let path = format!("actors/{}/reminders?", url::segment(text(&hosted["type"])));
         for reminder in list(app, &path, "reminders").await? {
-            if text(&reminder["period"]).is_empty() && reminder["nextTime"].is_string() {
-                add("reminder", &reminder["name"], &reminder["lastFailure"]);
+            let failure = &reminder["lastFailure"];
+            let has_end = text(&reminder["period"]).is_empty();
+            if reminder["nextTime"].is_string() && (has_end || failure.is_string()) {
+                add("reminder", &reminder["name"], &reminder["nextTime"], failure);
             }
         }
     }
     for transaction in list(app, "transactions?", "transactions").await? {
         if let Some(branch) = transaction["inDoubt"].get(0) {
-            add("transaction", &transaction["id"], &branch["error"]);
+            add("transaction", &transaction["id"], &Value::Null, &branch["error"]);
         }
     }
     Ok(unfinished)
@@ -179,7 +186,9 @@ impl Runtime {
             unfinished.extend(instances(&app).await?.iter().map(Instance::unfinished));
             unfinished.extend(scheduled(&app).await?);
         }
-        let mut add = |name, detail, failing| unfinished.push(Unfinished { name, detail, failing });
+        let mut add = |name, detail, failing| {
+            unfinished.push(Unfinished { name, detail, failing, due: None })
+        };
         for broker in self.brokers().into_values() {
             for topic in
                 broker.stats().await.map_err(|error| RouteError::Internal(error.to_string()))?
@@ -207,6 +216,7 @@ impl Runtime {
     pub(super) async fn resume_after_outage(&self) -> Result<bool, RouteError> {
         for app in self.apps() {
             for saga in instances(&app).await? {
+                // A saga keeps the failed response only as text, which has its error code.
                 if saga.needs_operator()
                     && text(&saga.status["cause"]).contains(INJECTED)
                     && self.journal.end_outages()

@@ -23,13 +23,32 @@ use tokio::sync::watch;
 /// and housekeeping.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
+/// A task of the runtime, such as the one that runs the jobs of an app.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Task {
+    pub(super) name: &'static str,
+    number: u64,
+}
+
+tokio::task_local! {
+    static TASK: Task;
+}
+
+/// When scheduled work is due, in schedule time, and which task waits for it.
+#[derive(Clone, Copy)]
+pub(super) struct DueTime {
+    pub(super) at: Mono,
+    pub(super) task: Option<Task>,
+}
+
 pub(super) struct TestWorld {
     /// The world of the proxies and the supervisors, whose tasks and sleeps do not count.
     pub(super) real: Arc<dyn World>,
     pub(super) externals: Externals,
     skipped: watch::Sender<Duration>,
-    /// In schedule time. Each lives as long as its sleep.
-    due_times: Mutex<Vec<Weak<Mono>>>,
+    /// Each lives as long as its sleep.
+    due_times: Mutex<Vec<Weak<DueTime>>>,
+    tasks: AtomicU64,
     /// Each further reference to one of these stands for one piece of work, or for one pause.
     in_flight: Mutex<BTreeMap<&'static str, Arc<()>>>,
     pauses: Arc<()>,
@@ -43,6 +62,7 @@ impl TestWorld {
             externals,
             skipped: watch::Sender::default(),
             due_times: Mutex::default(),
+            tasks: AtomicU64::default(),
             in_flight: Mutex::default(),
             pauses: Arc::default(),
             polls: Arc::default(),
@@ -53,9 +73,13 @@ impl TestWorld {
         self.skipped.send_modify(|skipped| *skipped += by);
     }
 
+    pub(super) fn due_times(&self) -> Vec<DueTime> {
+        locked(&self.due_times).iter().filter_map(|due| due.upgrade().as_deref().copied()).collect()
+    }
+
     /// The time until the next scheduled work.
     pub(super) fn next_due(&self) -> Option<Duration> {
-        let first = locked(&self.due_times).iter().filter_map(Weak::upgrade).min()?;
+        let first = self.due_times().iter().map(|due| due.at).min()?;
         Some(first.since(schedule_time(self)))
     }
 
@@ -128,7 +152,8 @@ impl World for TestWorld {
             polls.fetch_add(1, Relaxed);
             task.as_mut().poll(cx)
         });
-        self.real.spawn(name, Box::pin(counted))
+        let number = self.tasks.fetch_add(1, Relaxed);
+        self.real.spawn(name, Box::pin(TASK.scope(Task { name, number }, counted)))
     }
 
     fn sandbox(&self) -> Option<&dyn Sandbox> {
@@ -142,7 +167,10 @@ impl Sandbox for TestWorld {
     }
 
     fn sleep_until_due(&self, wait: Duration, at_most: Duration) -> BoxFuture<'static, ()> {
-        let due = Arc::new(schedule_time(self).plus(wait));
+        let due = Arc::new(DueTime {
+            at: schedule_time(self).plus(wait),
+            task: TASK.try_with(|task| *task).ok(),
+        });
         let mut due_times = locked(&self.due_times);
         due_times.retain(|due| due.strong_count() > 0);
         due_times.push(Arc::downgrade(&due));
@@ -152,7 +180,7 @@ impl Sandbox for TestWorld {
         let real = Arc::clone(&self.real);
         Box::pin(async move {
             loop {
-                let left = due.since(real.mono().plus(*skipped.borrow_and_update()));
+                let left = due.at.since(real.mono().plus(*skipped.borrow_and_update()));
                 if left.is_zero() {
                     return;
                 }

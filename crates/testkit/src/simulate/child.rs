@@ -12,6 +12,10 @@ use std::{collections::BTreeMap, fs::File, os::unix::fs::FileExt, sync::Arc};
 /// How much of the end of the output is read.
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
+pub(super) fn no_file(error: std::io::Error) -> Failure {
+    cannot_run("a temporary file cannot be created").why(error)
+}
+
 /// Dropping it kills its process group.
 pub(super) struct Child {
     pub(super) process: Process,
@@ -22,9 +26,9 @@ impl Child {
     pub(super) fn start(
         line: Vec<String>,
         env: BTreeMap<String, String>,
+        mut withheld: Vec<String>,
         world: Arc<dyn World>,
     ) -> Result<Self, Failure> {
-        let no_file = |error| cannot_run("a temporary file cannot be created").why(error);
         let output = tempfile::tempfile().map_err(no_file)?;
         let log = LogForwarder::new(
             "simulate",
@@ -32,7 +36,7 @@ impl Child {
             false,
             Some(output.try_clone().map_err(no_file)?),
         );
-        let mut withheld = withheld_variables();
+        withheld.extend(withheld_variables());
         withheld.retain(|name| !env.contains_key(name));
         let process =
             Process::start(&Command { line, folder: ".".into(), env }, &withheld, log, world)?;

@@ -16,12 +16,15 @@ struct Row<'a> {
 /// Shows a sequence that repeats, such as a failing handler with its requests, only once.
 fn without_repetitions<'a>(mut rest: &[&'a Interaction]) -> Vec<Row<'a>> {
     const SEQUENCE_MAX: usize = 8;
+    /// Two equal requests are often a race, which has to stay visible.
+    const TIMES_MIN: usize = 3;
     let mut rows = Vec::new();
     while !rest.is_empty() {
         let times_of =
             |length| rest.chunks(length).take_while(|it| Some(*it) == rest.get(..length)).count();
-        let length = (1..=SEQUENCE_MAX).find(|length| times_of(*length) > 1).unwrap_or(1);
-        let times = times_of(length);
+        let repeated = (1..=SEQUENCE_MAX).find(|length| times_of(*length) >= TIMES_MIN);
+        let length = repeated.unwrap_or(1);
+        let times = repeated.map_or(1, times_of);
         rows.extend(rest[..length].iter().map(|interaction| Row { interaction, times }));
         rest = &rest[length * times..];
     }
@@ -107,8 +110,8 @@ fn arrows_cross_lifelines_and_equal_rows_are_counted() {
     let expected = [
         "test  pay   store",
         "|---->|     |  call /charge (200)",
-        "|     |---->|  save a\\nb, 2 times   <== fail",
+        "|     |---->|  save a\\nb, 3 times   <== fail",
         "|<----------|  event paid",
     ];
-    assert_eq!(draw(&[call, save.clone(), save, back]), expected.join("\n"));
+    assert_eq!(draw(&[call, save.clone(), save.clone(), save, back]), expected.join("\n"));
 }

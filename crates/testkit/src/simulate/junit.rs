@@ -24,7 +24,7 @@ pub(super) fn xml(results: &Results, error: Option<&Failure>) -> String {
         cases.push(format!(r#"    <testcase classname="simulate" name="{}" time="{seconds:.3}">{inner}</testcase>"#, escaped(name)));
     };
     let mut failures = 0;
-    let mut skipped = 0;
+    let mut skipped = results.untried.len();
     for trial in &results.trials {
         let inner = match trial.verdict {
             Verdict::Passed => String::new(),
@@ -43,6 +43,9 @@ pub(super) fn xml(results: &Results, error: Option<&Failure>) -> String {
             report::replay_word(&trial.faults)
         };
         add(&name, trial.took.as_secs_f64(), inner);
+    }
+    for fault in &results.untried {
+        add(&fault.to_string(), 0.0, element("skipped", "the search ended before this fault"));
     }
     if let Some(error) = error {
         add("the simulation", 0.0, element("error", &error.to_string()));

@@ -2,7 +2,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `run.rs`, `child.rs` | one run: a new test runtime, the scenario, the check |
+//! | `run.rs`, `child.rs`, `surroundings.rs` | one run: a new test runtime, the scenario, the check |
 //! | `naming.rs` | which faults can happen to an interaction, and how it is found again in another run |
 //! | `search.rs` | the order of the runs; reducing and confirming a failure |
 //! | `report.rs`, `diagram.rs`, `junit.rs`, `progress.rs` | what the user sees |
@@ -15,6 +15,7 @@ mod progress;
 mod report;
 mod run;
 mod search;
+mod surroundings;
 
 use crate::{
     fault::{Fault, FaultKind},
@@ -27,7 +28,7 @@ use outrigger_command::{
     output,
     signals::Signals,
 };
-use search::Search;
+use search::{Search, Verdict};
 use std::{fs::File, io::Write, path::PathBuf, process::ExitCode, time::Duration};
 
 /// Find the faults that an application does not survive.
@@ -60,12 +61,18 @@ pub struct SimulateArgs {
     /// Try only these faults [default: all].
     #[arg(long, value_name = "FAULT", value_delimiter = ',')]
     faults: Vec<FaultKind>,
+    /// Also try rare faults: outages that outlast the retries of a call or delivery, and writes that arrive minutes late.
+    #[arg(long)]
+    harsh: bool,
     /// The most faults in one run.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
     depth: u8,
     /// How far the clock is moved before work counts as never ending.
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = seconds_or_span)]
     horizon: Duration,
+    /// Move the clock by this much after the scenario, for recurring jobs that complete or repair its work.
+    #[arg(long, value_name = "TIME", value_parser = seconds_or_span)]
+    advance: Option<Duration>,
     /// How long the apps must have been idle before the check. Raise it for apps that poll [default: up to 500ms].
     #[arg(long, value_name = "TIME", value_parser = seconds_or_span)]
     idle: Option<Duration>,
@@ -108,6 +115,10 @@ pub fn run(args: SimulateArgs, context: Context) -> LocalBoxFuture<'static, Outc
             output::line(&report::text(&results));
         }
         match ended {
+            Ok(()) if results.trials.iter().all(|it| it.verdict == Verdict::NotReached) => {
+                Err(cannot_run("no fault was injected, since the runs differ too much")
+                    .help("give the scenario fixed ids, or raise --budget"))
+            }
             Ok(()) if results.findings.is_empty() => Ok(ExitCode::SUCCESS),
             Ok(()) => Ok(Exit::Failed.into()),
             Err(failure) if failure.exit() == Exit::Failed => {

@@ -5,7 +5,7 @@
 
 use crate::{
     fault::{Fault, FaultKind},
-    interaction::{Interaction, Kind},
+    interaction::{Interaction, Kind, TEST},
 };
 use std::{collections::BTreeSet, num::NonZeroUsize};
 
@@ -13,9 +13,11 @@ use std::{collections::BTreeSet, num::NonZeroUsize};
 const TIME_DIGITS_MIN: usize = 8;
 /// Of reads with one name, as of a loop that polls, only the first few get faults.
 const READS_MAX: usize = 3;
+/// The same for other interactions, as of a job that recurs.
+const OCCURRENCES_MAX: usize = 6;
 
 /// The faults that can really happen to an interaction. What the runtime's guarantees exclude is left out.
-fn possible_faults(interaction: &Interaction) -> Vec<FaultKind> {
+fn possible_faults(interaction: &Interaction, is_harsh: bool) -> Vec<FaultKind> {
     use FaultKind::{Delay, Duplicate, Fail, KillAfter, KillBefore, Late, LoseResponse, Outage};
     let mut faults = match interaction.kind {
         Kind::Read => vec![Fail],
@@ -28,6 +30,12 @@ fn possible_faults(interaction: &Interaction) -> Vec<FaultKind> {
         Kind::Step => vec![LoseResponse, Outage, Fail, KillAfter, Delay, Late],
         Kind::Delivery => vec![LoseResponse, Fail, KillAfter, Delay, Duplicate, Late],
     };
+    let is_of_state = ["save", "delete", "transaction"].contains(&&*interaction.operation);
+    match interaction.kind {
+        Kind::Write if is_harsh && is_of_state => faults.push(Late),
+        Kind::Call | Kind::Delivery if is_harsh && interaction.from != TEST => faults.push(Outage),
+        _ => {}
+    }
     faults.retain(|fault| !(*fault == Late && interaction.is_exclusive));
     faults
 }
@@ -87,10 +95,10 @@ impl Naming {
     }
 
     /// The faults for the interactions of `run` from the position `start` on, the most promising first.
-    pub(super) fn faults(&self, run: &[Interaction], start: usize) -> Vec<Fault> {
+    pub(super) fn faults(&self, run: &[Interaction], start: usize, is_harsh: bool) -> Vec<Fault> {
         let mut faults = Vec::new();
         for (position, interaction) in run.iter().enumerate().skip(start) {
-            for kind in possible_faults(interaction) {
+            for kind in possible_faults(interaction, is_harsh) {
                 let mut fault = Fault {
                     kind,
                     from: interaction.from.clone(),
@@ -110,7 +118,8 @@ impl Naming {
                 }
                 fault.occurrence =
                     NonZeroUsize::MIN.saturating_add(count(&fault, &run[..position]));
-                if interaction.kind != Kind::Read || fault.occurrence.get() <= READS_MAX {
+                let most = if interaction.kind == Kind::Read { READS_MAX } else { OCCURRENCES_MAX };
+                if fault.occurrence.get() <= most {
                     faults.push((rank(interaction, &run[..position]), fault));
                 }
             }
@@ -168,7 +177,7 @@ mod tests {
             "at/1798761600",
             "order/9a-77b/lines",
         ]);
-        let mut faults = Naming::new([first.clone(), second]).faults(&first, 0);
+        let mut faults = Naming::new([first.clone(), second]).faults(&first, 0, false);
         faults.retain(|fault| fault.kind == FaultKind::Fail);
         let names =
             Vec::from_iter(faults.iter().map(|it| format!("{} {}", it.subject, it.occurrence)));
@@ -185,10 +194,23 @@ mod tests {
             ..Interaction::new(Kind::Call, TEST, "stub", "call", "/")
         };
         let run = vec![with_key, Interaction::new(Kind::Write, TEST, "store", "save", "seed")];
-        let faults = Naming::new([run.clone(), run.clone()]).faults(&run, 0);
+        let faults = Naming::new([run.clone(), run.clone()]).faults(&run, 0, true);
         assert_eq!(
             Vec::from_iter(faults.iter().map(|it| it.kind)),
             [FaultKind::LoseResponse, FaultKind::Fail, FaultKind::Delay]
+        );
+    }
+
+    #[test]
+    fn rare_faults_are_tried_only_on_request() {
+        let mut run = saves(&["seat"]);
+        run.push(Interaction::new(Kind::Delivery, "runtime", "shop", "job", "end"));
+        let naming = Naming::new([run.clone(), run.clone()]);
+        let mut rare = naming.faults(&run, 0, true);
+        rare.retain(|fault| !naming.faults(&run, 0, false).contains(fault));
+        assert_eq!(
+            Vec::from_iter(rare.iter().map(|it| (it.kind, &*it.subject))),
+            [(FaultKind::Outage, "end"), (FaultKind::Late, "seat")]
         );
     }
 }

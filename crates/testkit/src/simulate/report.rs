@@ -45,18 +45,11 @@ pub(super) fn text(results: &Results) -> String {
         };
         lines.push(format!("Tried {} of {} single faults{pairs}.", tried(1), results.singles));
     }
-    if tried(1) < results.singles && results.findings.is_empty() {
-        let needed = results.took.mul_f64(results.singles as f64 / tried(1).max(1) as f64);
-        lines.push(format!(
-            "The other faults were NOT tried. They need about --budget {}s.",
-            needed.as_secs() + 1
-        ));
-    }
     let not_reached =
         Vec::from_iter(results.trials.iter().filter(|it| it.verdict == Verdict::NotReached));
     if !not_reached.is_empty() {
         lines.push(format!(
-            "In {}, the interaction for the fault was not reached:",
+            "In {}, the interaction for the fault was not reached, for example:",
             counted(not_reached.len(), "run")
         ));
         lines.extend(
@@ -75,6 +68,14 @@ pub(super) fn text(results: &Results) -> String {
         counted(results.runs, "run"),
         counted(results.findings.len(), "failure")
     ));
+    if !results.untried.is_empty() && results.findings.is_empty() {
+        let needed = results.took.mul_f64(results.singles as f64 / tried(1).max(1) as f64);
+        lines.push(format!(
+            "But the budget has left {} UNTRIED. All need about --budget {}s.",
+            counted(results.untried.len(), "single fault"),
+            needed.as_secs() + 1
+        ));
+    }
     lines.join("\n")
 }
 
@@ -133,7 +134,13 @@ fn hint(run: &Run) -> &'static str {
     let last = run.interactions.iter().rev().find_map(|it| Some((it.kind, it.fault?)));
     match last {
         None | Some((Kind::Write, Delay)) => {
-            "another request may have changed the value after it was read. Save with its etag. See docs/concepts/state.md."
+            "another request may have changed the value after it was read. Write with its etag or version, and decide again after a conflict. See docs/concepts/state.md."
+        }
+        Some((Kind::Write, Late)) => {
+            "a write can arrive after its lock has expired, or after a newer one. Give it a fence or an etag. See docs/concepts/clients.md."
+        }
+        Some((Kind::Call | Kind::Delivery, Outage)) => {
+            "all retries were used up. Work that must not be lost needs unlimited retries, or a saga. See docs/concepts/sagas.md."
         }
         Some((_, Outage)) => {
             "a step that may have had an effect is compensated, so a compensation must cope with nothing to undo. See docs/concepts/sagas.md."
@@ -151,7 +158,7 @@ fn hint(run: &Run) -> &'static str {
             "the app may take a failed read for a missing value, or acknowledge work that has failed."
         }
         Some((Kind::Write, _)) => {
-            "changes that belong together need one commit, and must be safe to repeat after an error. See docs/concepts/clients.md."
+            "changes that belong together need one commit, and a retry needs the same id as the first attempt. See docs/concepts/clients.md."
         }
         Some((kind, KillAfter)) if kind.is_callback() => {
             "the app may respond before its work is stored, or keep state in memory."

@@ -2,17 +2,22 @@
 
 use super::{
     SimulateArgs, cannot_run,
-    child::{Child, last_lines},
+    child::{Child, last_lines, no_file},
+    surroundings::{Surroundings, setting_variables},
 };
 use crate::{
-    fault::Fault,
-    interaction::Interaction,
-    messages::{Finished, Interactions, PendingFaults, ROUTES, Ready, Unfinished},
+    fault::{Fault, FaultKind},
+    interaction::{Interaction, TEST},
+    messages::{
+        Finished, Interactions, PendingFaults, ROUTES, Ready, TIMEOUTS_PER_MOVE, Unfinished,
+    },
     orphans::Orphans,
     runtime::address_variables,
 };
 use http::{Method, StatusCode};
-use outrigger_command::{Context, client::Client, failure::Failure, supervise::ExitInfo};
+use outrigger_command::{
+    Context, client::Client, failure::Failure, running::Announcement, supervise::ExitInfo,
+};
 use outrigger_kernel::{Deadline, World, within};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -21,6 +26,25 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// What the runtime gets beyond its own timeout, so that its message arrives.
 const MARGIN: Duration = Duration::from_secs(10);
+const PATIENT_QUIET: Duration = Duration::from_millis(500);
+/// A scenario that was stopped has already waited for a handler that hangs. That handler gets only this share of the time again.
+const SHARE_AFTER_HANG: f64 = 0.25;
+
+/// How long to wait for work that apps do in the background, when there is reason to expect some.
+pub(super) fn patient_quiet(args: &SimulateArgs) -> Duration {
+    args.idle.unwrap_or(PATIENT_QUIET)
+}
+
+/// Whether an app got an injected error and has not sent the request again. It may still do so in the background.
+fn may_retry_later(interactions: &[Interaction]) -> bool {
+    interactions.iter().enumerate().any(|(position, failed)| {
+        let is_error = matches!(failed.fault, Some(FaultKind::Fail | FaultKind::LoseResponse));
+        let is_retry = |it: &Interaction| {
+            it.from == failed.from && it.to == failed.to && it.label() == failed.label()
+        };
+        is_error && failed.from != TEST && !interactions[position + 1..].iter().any(is_retry)
+    })
+}
 
 /// How a run is made, apart from its faults.
 #[derive(Clone)]
@@ -92,6 +116,8 @@ pub(super) struct Run {
     pub(super) defect: Option<Defect>,
     /// The names of the work that has not ended.
     pub(super) unfinished: Vec<String>,
+    /// Whether the check has passed only after more time.
+    pub(super) has_background_work: bool,
     /// The output of the runtime and the apps.
     pub(super) log: String,
     pub(super) took: Duration,
@@ -109,6 +135,7 @@ struct Started {
     timeout: Duration,
     /// For the user's commands.
     variables: BTreeMap<String, String>,
+    _announcement: Announcement,
 }
 
 impl Started {
@@ -122,7 +149,7 @@ impl Started {
         let failed = |why: &dyn fmt::Display| {
             cannot_run("the test runtime has failed").why(why).why(last_lines(&self.child.output()))
         };
-        let client = self.client.within(self.timeout + MARGIN);
+        let client = self.client.within(self.timeout * (TIMEOUTS_PER_MOVE + 1) + MARGIN);
         let response = client
             .send(method, &format!("{ROUTES}{route}"), &[], body.to_string())
             .await
@@ -145,9 +172,18 @@ impl Started {
         self.try_ask(method, route, body).await?.map_err(|defect| cannot_run(defect.to_string()))
     }
 
+    fn log(&self) -> String {
+        let is_ready_line = |line: &str| serde_json::from_str::<Ready>(line).is_ok();
+        self.child.output().split_inclusive('\n').filter(|line| !is_ready_line(line)).collect()
+    }
+
     async fn interactions(&self) -> Result<Vec<Interaction>, Failure> {
         Ok(self.ask::<Interactions>(Method::GET, "interactions", json!({})).await?.interactions)
     }
+}
+
+fn has_ended(finished: &Result<Finished, Defect>) -> bool {
+    finished.as_ref().is_ok_and(|it| it.unfinished.is_empty())
 }
 
 impl Runner<'_> {
@@ -159,47 +195,59 @@ impl Runner<'_> {
         let began = self.world().mono();
         // Declared first, so that it is dropped last.
         let _orphans = Orphans::adopt();
-        self.prepare("--reset", self.args.reset.as_deref(), &BTreeMap::new()).await?;
-        let mut runtime = self.start_runtime().await?;
-        self.prepare("--setup", self.args.setup.as_deref(), &runtime.variables).await?;
-        runtime.ask::<Value>(Method::POST, "settle", json!({})).await?;
+        let surroundings = Surroundings::new().map_err(no_file)?;
+        let mut runtime = self.set_up(&surroundings).await?;
         let before = runtime.interactions().await?.len();
         for fault in faults {
             runtime.ask::<Value>(Method::POST, "faults", json!(fault)).await?;
         }
 
         let scenario = self.play_scenario(&runtime, manner).await?;
-        let request = json!({
-            "within": self.args.horizon.as_secs(),
-            "quiet": format!("{}ms", manner.quiet.as_millis()),
-            "ignore": manner.endless.as_deref().unwrap_or_default(),
-            // The scenario has already waited for a handler that hangs.
-            "timeout": format!("{}ms", if scenario.exit.is_none() { manner.scenario_timeout / 4 } else { runtime.timeout }.as_millis()),
-        });
-        let finished = runtime.try_ask::<Finished>(Method::POST, "finish", request).await?;
+        let timeout = if scenario.exit.is_none() {
+            manner.scenario_timeout.mul_f64(SHARE_AFTER_HANG)
+        } else {
+            runtime.timeout
+        };
+        let finish = |quiet: Duration| {
+            let request = json!({
+                "within": self.args.horizon.as_secs(),
+                "quiet": quiet.as_secs_f64(),
+                "expected": manner.endless.as_deref().unwrap_or_default(),
+                "timeout": timeout.as_secs_f64(),
+            });
+            runtime.try_ask::<Finished>(Method::POST, "finish", request)
+        };
+        if let Some(span) = self.args.advance {
+            let request = json!({ "by": span.as_secs_f64(), "timeout": timeout.as_secs_f64() });
+            // What hangs here is reported by `finish`.
+            drop(runtime.try_ask::<Value>(Method::POST, "advance", request).await?);
+        }
+        let patient = patient_quiet(self.args);
+        let mut finished = finish(manner.quiet).await?;
+        if has_ended(&finished) && may_retry_later(&runtime.interactions().await?) {
+            finished = finish(patient).await?;
+        }
         let PendingFaults { pending } = runtime.ask(Method::DELETE, "faults", json!({})).await?;
         let interactions = runtime.interactions().await?.split_off(before);
 
         let unfinished =
             finished.iter().flat_map(|it| &it.unfinished).map(|work| work.name.clone()).collect();
-        let defect = match finished {
+        let is_first_run = manner.endless.is_none();
+        let mut defect = match finished {
             Err(hangs) => Some(hangs),
-            Ok(it) if it.unfinished.iter().any(|work| work.failing || manner.endless.is_some()) => {
+            Ok(it) if it.unfinished.iter().any(|work| work.failing || !is_first_run) => {
                 Some(Defect::NeverEnds(it.unfinished))
             }
-            Ok(_) => {
-                let check =
-                    self.shell(&self.args.check, &runtime.variables, runtime.timeout).await?;
-                (!check.is_success()).then_some(Defect::Check(check))
-            }
+            Ok(_) => self.check(&runtime).await?,
         };
-        let is_ready_line = |line: &str| serde_json::from_str::<Ready>(line).is_ok();
-        let log = runtime
-            .child
-            .output()
-            .split_inclusive('\n')
-            .filter(|line| !is_ready_line(line))
-            .collect();
+        let has_background_work = matches!(defect, Some(Defect::Check(_)))
+            && manner.quiet < patient
+            && has_ended(&finish(patient).await?)
+            && self.check(&runtime).await?.is_none();
+        if has_background_work {
+            defect = None;
+        }
+        let log = runtime.log();
         runtime.child.process.stop(MARGIN).await;
         let faults = faults.iter().filter(|fault| !pending.contains(fault)).cloned().collect();
         Ok(Run {
@@ -208,9 +256,23 @@ impl Runner<'_> {
             scenario,
             defect,
             unfinished,
+            has_background_work,
             log,
             took: self.world().mono().since(began),
         })
+    }
+
+    async fn set_up(&self, surroundings: &Surroundings) -> Result<Started, Failure> {
+        self.prepare("--reset", self.args.reset.as_deref(), &surroundings.variables()).await?;
+        let runtime = self.start_runtime(surroundings).await?;
+        self.prepare("--setup", self.args.setup.as_deref(), &runtime.variables).await?;
+        runtime.ask::<Value>(Method::POST, "settle", json!({})).await?;
+        Ok(runtime)
+    }
+
+    async fn check(&self, runtime: &Started) -> Result<Option<Defect>, Failure> {
+        let check = self.shell(&self.args.check, &runtime.variables, runtime.timeout).await?;
+        Ok((!check.is_success()).then_some(Defect::Check(check)))
     }
 
     /// A scenario may wait for a saga or an event, so the pauses between their attempts are skipped meanwhile.
@@ -254,7 +316,8 @@ impl Runner<'_> {
     ) -> Result<Ending, Failure> {
         let began = self.world().mono();
         let line = ["sh", "-c", command].map(str::to_owned).into();
-        let mut child = Child::start(line, variables.clone(), self.context.world.clone())?;
+        let mut child =
+            Child::start(line, variables.clone(), setting_variables(), self.context.world.clone())?;
         let exit =
             within(self.world(), Deadline::after(self.world(), timeout), child.process.wait())
                 .await
@@ -284,11 +347,15 @@ impl Runner<'_> {
         Ok(line)
     }
 
-    async fn start_runtime(&self) -> Result<Started, Failure> {
+    async fn start_runtime(&self, surroundings: &Surroundings) -> Result<Started, Failure> {
         let world = self.world();
         let timeout = self.args.sandbox.timeout;
-        let mut child =
-            Child::start(self.runtime_command()?, BTreeMap::new(), self.context.world.clone())?;
+        let mut child = Child::start(
+            self.runtime_command()?,
+            BTreeMap::new(),
+            Vec::new(),
+            self.context.world.clone(),
+        )?;
         let until = Deadline::after(world, timeout + MARGIN);
         let ready: Ready = loop {
             let has_ended =
@@ -316,12 +383,14 @@ impl Runner<'_> {
                     .port
             }
         };
-        let mut variables = BTreeMap::from(address_variables(port, port));
+        let mut variables = surroundings.variables();
+        variables.extend(address_variables(port, port));
         variables.insert("DAPR_HTTP_ENDPOINT".to_owned(), format!("http://127.0.0.1:{port}"));
         variables.insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
         variables
             .extend(ready.gateway_port.map(|port| ("GATEWAY_PORT".to_owned(), port.to_string())));
         Ok(Started {
+            _announcement: surroundings.announce(child.process.pid(), &ready).map_err(no_file)?,
             child,
             client: Client::new(port, None, timeout, self.context.world.clone()),
             timeout,

@@ -3,9 +3,10 @@
 use super::{
     SimulateArgs, cannot_run,
     child::last_lines,
+    diagram,
     naming::Naming,
     progress::Progress,
-    run::{Manner, Run, Runner},
+    run::{Manner, Run, Runner, patient_quiet},
 };
 use crate::{
     fault::Fault,
@@ -18,7 +19,6 @@ use std::time::Duration;
 /// Most runs are hasty: they wait little for the scenario, and for work that apps do in the background. A failure is confirmed
 /// by patient runs.
 const HASTY_QUIET: Duration = Duration::from_millis(10);
-const PATIENT_QUIET: Duration = Duration::from_millis(500);
 const HASTY_SCENARIO_MARGIN: Duration = Duration::from_secs(5);
 const CONFIRMATIONS_MAX: usize = 2;
 /// Further failures mostly have the same causes.
@@ -55,6 +55,8 @@ pub(super) struct Results {
     pub(super) singles: usize,
     pub(super) pairs: usize,
     pub(super) trials: Vec<Trial>,
+    /// The single faults that were left when the search ended.
+    pub(super) untried: Vec<Fault>,
     pub(super) findings: Vec<Finding>,
     /// The work that waits for ever even without faults, and so does not count.
     pub(super) endless: Vec<String>,
@@ -74,7 +76,7 @@ impl<'a> Search<'a> {
     pub(super) fn new(args: &'a SimulateArgs, context: &'a Context) -> Self {
         let patient = Manner {
             scenario_timeout: args.sandbox.timeout,
-            quiet: args.idle.unwrap_or(PATIENT_QUIET),
+            quiet: patient_quiet(args),
             endless: None,
         };
         Self {
@@ -99,21 +101,31 @@ impl<'a> Search<'a> {
         }
         let naming = Naming::new(baselines.clone());
         let faults_of = |run: &[Interaction], start| {
-            let mut faults = naming.faults(&run[..run.len().min(INTERACTIONS_MAX)], start);
+            let mut faults =
+                naming.faults(&run[..run.len().min(INTERACTIONS_MAX)], start, args.harsh);
             faults.retain(|fault| args.faults.is_empty() || args.faults.contains(&fault.kind));
             faults
         };
         let singles = faults_of(&baselines[0], 0);
-        if singles.is_empty() {
+        if singles.is_empty() && self.results.interactions > 0 {
+            return Err(cannot_run(
+                "none of these faults is tried on the interactions of the scenario",
+            )
+            .at("--faults")
+            .help(
+                "name others, or add --harsh; docs/reference/testing.md says what gets which fault",
+            ));
+        } else if singles.is_empty() {
             return Err(cannot_run("the scenario has led to no interaction that can get a fault").help("let it reach the apps through the runtime, at the port in DAPR_HTTP_PORT or DAPR_GRPC_PORT"));
         }
         self.results.singles = singles.len();
         let mut passed = Vec::new();
-        for fault in singles {
+        for (position, fault) in singles.iter().enumerate() {
             if self.is_over() {
+                self.results.untried = singles[position..].to_vec();
                 return Ok(());
             }
-            passed.extend(self.trial(vec![fault]).await?);
+            passed.extend(self.trial(vec![fault.clone()]).await?);
         }
         if args.depth == 1 || !self.results.findings.is_empty() {
             return Ok(());
@@ -143,7 +155,7 @@ impl<'a> Search<'a> {
     fn is_over(&self) -> bool {
         let trials = &self.results.trials;
         let failing = trials.iter().filter(|it| matches!(it.verdict, Verdict::Failed(_))).count();
-        // One fault is tried in any case, so that a success always means something.
+        // One fault is tried even if the runs without faults have used up the budget.
         failing >= FAILING_RUNS_MAX
             || !trials.is_empty() && self.until.expired(self.runner.world().mono())
     }
@@ -151,6 +163,9 @@ impl<'a> Search<'a> {
     async fn play(&mut self, faults: &[Fault], manner: Manner) -> Result<Run, Failure> {
         self.progress.show(&self.results);
         let run = Box::pin(self.runner.run(faults, &manner)).await?;
+        if run.has_background_work {
+            self.hasty.quiet = self.patient.quiet;
+        }
         self.results.runs += 1;
         self.results.took += run.took;
         Ok(run)
@@ -222,6 +237,7 @@ impl<'a> Search<'a> {
             return Err(cannot_run(format!("no interaction has matched {missed}"))
                 .help("if the apps have changed, simulate without --replay"));
         } else {
+            output::line(&diagram::draw(&run.interactions));
             self.results.trials.push(Trial {
                 faults: run.faults,
                 verdict: Verdict::Passed,
@@ -253,9 +269,12 @@ impl<'a> Search<'a> {
         if self.same_finding(&run).is_some() {
             return Ok(Finding { run, has_repeated: true });
         }
-        // The first fault of a pair has passed alone.
-        let reduced = run.faults.get(1..).filter(|rest| !rest.is_empty());
-        for faults in reduced.into_iter().chain([&run.faults[..]; CONFIRMATIONS_MAX]) {
+        // The first fault of a pair has passed alone, but the second may be enough.
+        let mut attempts = vec![&run.faults[..]; CONFIRMATIONS_MAX];
+        if run.faults.len() > 1 {
+            attempts.insert(0, &run.faults[1..]);
+        }
+        for faults in attempts {
             let again = self.play(faults, self.patient.clone()).await?;
             if again.defect.is_some() {
                 return Ok(Finding { run: again, has_repeated: true });
