@@ -4,7 +4,7 @@ metadata: {name: statestore}
 spec:
   type: state.outrigger
   version: v1
-  # A library that forgets `outbox.skip` publishes its writes and receipts here.
+  # The writes of transactions are published here. Receipts must not be.
   metadata:
     - {name: outboxPublishPubsub, value: pubsub}
     - {name: outboxPublishTopic, value: outbox}

@@ -39,7 +39,21 @@ def test_trace_and_deadline_pass_on_within_their_request(shop: Shop, name: str) 
     assert 0 < int(first["outrigger-timeout-ms"]) < 5000
     assert name not in second["traceparent"]
     assert "baggage" not in second
-    assert float(second.get("outrigger-timeout-ms", "inf")) > 5000
+    # A library's default timeout would override that of the runtime.
+    assert "outrigger-timeout-ms" not in second
+
+
+def test_any_text_can_be_an_idempotency_key(shop: Shop, name: str) -> None:
+    shop.post("/relay", app="bank", path=f"/{name}", body={}, key='a/+ "ü%\n\\').ok()
+    [call] = shop.recorded("calls", path=f"/{name}")
+    assert call["headers"]["idempotency-key"] == "a/+%20%22%C3%BC%25%0A%5C"
+
+
+@pytest.mark.parametrize("field", ["message", "detail"])
+def test_a_failed_call_has_the_reason_of_any_adapter(shop: Shop, name: str, field: str) -> None:
+    shop.control("stubs", target="bank", path=f"/{name}", status=422, body={field: "no funds"})
+    response = shop.post("/relay", app="bank", path=f"/{name}", body={})
+    assert response.body["message"].endswith(": no funds")
 
 
 def test_the_key_of_a_request_is_not_passed_on(shop: Shop, name: str) -> None:

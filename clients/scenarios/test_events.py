@@ -1,8 +1,10 @@
 """A subscriber applies each event once."""
 
+from hashlib import sha256
+
 import pytest
 
-from harness import ODD, Shop, send
+from harness import APP_TOKEN, ODD, Shop, send
 
 
 def publish(shop: Shop, **attributes: str) -> None:
@@ -52,3 +54,10 @@ def test_source_subject_and_id_identify_an_event(shop: Shop, name: str) -> None:
         publish(shop, **attributes)
     shop.finish()
     assert shop.get("revenue") == 5 * len(events)
+
+
+def test_all_libraries_use_the_same_route(secured: Shop) -> None:
+    assert secured.app_port
+    listed = send(secured.app_port, "GET", "/dapr/subscribe", None, {"dapr-api-token": APP_TOKEN})
+    route = "/dapr/events/" + sha256(b'["pubsub","charged"]').hexdigest()
+    assert route in [it["route"] for it in listed.ok()]

@@ -13,7 +13,18 @@ def test_state_and_event_are_committed_together(shop: Shop, name: str) -> None:
     assert shop.once("/charge", customer=customer, cents=2).ok() == {"cents": BIG}
     assert shop.get(f"account/{customer}") == {"cents": BIG}
     assert [it["data"] for it in shop.charges(customer)] == [{"customer": customer, "cents": 2}]
-    assert shop.recorded("events", topic="outbox") == []
+
+
+def test_an_outbox_publishes_writes_and_no_receipts(shop: Shop, name: str) -> None:
+    shop.put(f"account/{name}", {"cents": 10})
+    shop.put("revenue", 0)
+    before = len(shop.recorded("events", topic="outbox"))
+    shop.once("/charge", customer=name, cents=3).ok()
+    assert shop.once("/charge", customer=name, cents=99).status == 422
+    account, revenue = shop.recorded("events", topic="outbox")[before:]
+    assert account["data"] == {"cents": 7}
+    assert revenue["data"] == 3
+    assert len(shop.charges(name)) == 1
 
 
 def test_a_request_without_a_key_is_refused(shop: Shop, name: str) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness import BIG, ODD, Shop, segment, together
+from harness import BIG, ODD, Shop, together
 
 
 def test_history_and_projection_follow_the_bookings(shop: Shop, name: str) -> None:
@@ -59,11 +59,11 @@ def test_a_projection_is_rebuilt_as_the_manual_says(shop: Shop, name: str) -> No
     for cents in [5, 2]:
         shop.post("/book", stream=name, cents=cents).ok()
     shop.finish()
-    for prefix in ["balance/", "inbox:projection:"]:
-        page = shop.api("GET", f"/v1.0-alpha1/state/statestore?prefix={prefix}&limit=1000")
-        for item in page["items"]:
-            shop.api("DELETE", f"/v1.0/state/statestore/{segment(item['key'])}")
-    assert shop.get(f"balance/{name}") is None
-    shop.api("POST", "/v1.0-alpha1/projections/pubsub/ledger/shop/rebuild")
-    shop.finish()
-    assert shop.get(f"balance/{name}") == 7
+    # The generation of another projection changes nothing here.
+    for topic, generation, balance in [("other", 1, 0), ("ledger", 1, 7), ("ledger", "next", 7)]:
+        shop.put(f"balance/{name}", 0)
+        shop.put(f"outrigger-generation:pubsub/{topic}/shop", generation)
+        shop.api("POST", "/v1.0-alpha1/projections/pubsub/ledger/shop/rebuild")
+        shop.finish()
+        assert shop.get(f"balance/{name}") == balance
+    assert shop.post("/list", prefix="outrigger-", pageSize=100).ok() == {"keys": []}

@@ -13,9 +13,11 @@ type Fold[S, D any] func(state S, event StreamEvent[D]) S
 // Decide returns the events to append, if any. It may run several times, and must not change the state.
 type Decide[S, D any] func(state S) ([]NewEvent[D], error)
 
-// LoadStream folds all events of a stream into a state. It also returns the stream's version.
-func LoadStream[S, D any](ctx context.Context, stream Stream[D], initial S, fold Fold[S, D]) (S, uint64, error) {
-	state, version := initial, uint64(0)
+// LoadStream folds all events of a stream into the new state that initial makes, which fold may change
+// in place. It also returns the stream's version.
+func LoadStream[S, D any](ctx context.Context, stream Stream[D], initial func() S, fold Fold[S, D]) (S, uint64, error) {
+	state := initial()
+	var version uint64
 	for event, err := range stream.Read(ctx, 0) {
 		if err != nil {
 			var zero S
@@ -28,19 +30,19 @@ func LoadStream[S, D any](ctx context.Context, stream Stream[D], initial S, fold
 
 // UpdateStream loads a stream, decides, and appends. If another writer was faster, it folds the new
 // events and decides again, up to 50 times in all.
-func UpdateStream[S, D any](ctx context.Context, stream Stream[D], initial S, fold Fold[S, D], decide Decide[S, D]) (Appended, error) {
-	return updateStream(ctx, stream, "", initial, fold, decide)
+func UpdateStream[S, D any](ctx context.Context, stream Stream[D], initial func() S, fold Fold[S, D], decide Decide[S, D]) (Appended, error) {
+	return updateStream(ctx, stream, "", initial(), fold, decide)
 }
 
 // UpdateStreamOnce is like [UpdateStream], but of all attempts with one id, only one appends. It sets
 // the ids of the events. A decision without events leaves no trace, so a retry decides again.
 //
 // A duplicate gets the first result. That lacks the position if the topic's schema has changed since.
-func UpdateStreamOnce[S, D any](ctx context.Context, stream Stream[D], id string, initial S, fold Fold[S, D], decide Decide[S, D]) (Appended, error) {
+func UpdateStreamOnce[S, D any](ctx context.Context, stream Stream[D], id string, initial func() S, fold Fold[S, D], decide Decide[S, D]) (Appended, error) {
 	if err := checkName("an id", id); err != nil {
 		return Appended{}, err
 	}
-	return updateStream(ctx, stream, id, initial, fold, decide)
+	return updateStream(ctx, stream, id, initial(), fold, decide)
 }
 
 func updateStream[S, D any](ctx context.Context, stream Stream[D], id string, state S, fold Fold[S, D], decide Decide[S, D]) (Appended, error) {

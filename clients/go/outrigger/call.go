@@ -12,6 +12,9 @@ import (
 // notInURL matches what a path with a query cannot contain, and each "%" with its escape, if any.
 var notInURL = regexp.MustCompile(`%[[:xdigit:]]{2}|[^\w\-.~!$&'()*+,;=:@/?]`)
 
+// notInKey matches what a header cannot hold, and "%" itself, so that different keys stay different.
+var notInKey = regexp.MustCompile(`[^!-~]|["%\\]`)
+
 // CallOption changes how a call is made.
 type CallOption func(*request)
 
@@ -23,7 +26,7 @@ func WithMethod(method string) CallOption {
 // WithIdempotencyKey makes a call safe to retry, if the callee has keys switched on.
 // In a transaction, take the key from [Tx.Key].
 func WithIdempotencyKey(key string) CallOption {
-	return WithHeader(headerIdempotencyKey, key)
+	return WithHeader(headerIdempotencyKey, notInKey.ReplaceAllStringFunc(key, wire.Escape))
 }
 
 // WithHeader sets a header of the call.

@@ -38,6 +38,8 @@ type Config struct {
 	StateStore, PubSub, LockStore string
 	// Timeout limits a request or a wait whose context has no deadline. The default is a minute.
 	Timeout time.Duration
+	// SkipOutbox gives a store's outbox only the events of [Tx.Publish], and none for [Tx.Put].
+	SkipOutbox bool
 }
 
 // Client talks to one runtime. It is safe for concurrent use, and keeps its connections alive.

@@ -76,6 +76,8 @@ func Reject(message string) error {
 
 // RejectWithStatus is [Reject] with another 4xx status. Any other status would pass for a success or
 // an outage, so it gives an ordinary error.
+//
+// A refusal with 401, 403, 408, 425, 429 or 431 is not final: a retry runs the handler again.
 func RejectWithStatus(status int, message string) error {
 	if status < http.StatusBadRequest || status >= http.StatusInternalServerError {
 		return errorf("the rejection %q needs a 4xx status, not %d", message, status)
@@ -94,6 +96,16 @@ func rejectionIn(err error) *Error {
 	return nil
 }
 
+// isFinal is false for the refusals that the runtime does not store either, since a retry may succeed.
+func (e *Error) isFinal() bool {
+	switch e.Status {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusRequestTimeout, http.StatusTooEarly,
+		http.StatusTooManyRequests, http.StatusRequestHeaderFieldsTooLarge:
+		return false
+	}
+	return true
+}
+
 // details returns the first Error in err, or an empty one.
 func details(err error) *Error {
 	found := &Error{}
@@ -109,11 +121,15 @@ func errorf(format string, arguments ...any) error {
 // errorOf describes a response that is no success.
 func errorOf(response response) *Error {
 	// A body of any other form becomes the message.
-	body, _ := exactjson.Decode[struct{ ErrorCode, Message string }](response.body)
+	body, _ := exactjson.Decode[struct {
+		ErrorCode, Message string
+		Detail             any // FastAPI has its message here, or a list.
+	}](response.body)
+	detail, _ := body.Detail.(string)
 	err := &Error{
 		Code:    body.ErrorCode,
 		Status:  response.status,
-		Message: cmp.Or(body.Message, fmt.Sprintf("%.500s", response.body), http.StatusText(response.status)),
+		Message: cmp.Or(body.Message, detail, fmt.Sprintf("%.500s", response.body), http.StatusText(response.status)),
 		Body:    response.body,
 	}
 	switch err.Code {

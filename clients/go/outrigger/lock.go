@@ -13,21 +13,25 @@ import (
 )
 
 const (
-	defaultLockTTL = 30 * time.Second
-	releaseTimeout = 5 * time.Second
-	statusReleased = 0
+	defaultLockTTL  = 30 * time.Second
+	defaultLockWait = 30 * time.Second
+	releaseTimeout  = 5 * time.Second
+	statusReleased  = 0
 
 	// Shares of a lease. The part that is not trusted allows for clock drift, and gives the holder time to stop.
-	renewalShare = 1.0 / 3
+	renewalShare = 0.3
 	retryShare   = 0.05
 	trustedShare = 0.8
 )
+
+// NoWait, as the Wait of [LockOptions], gives up at once if the lock is held.
+const NoWait time.Duration = -1
 
 // LockOptions says how a lock is taken.
 type LockOptions struct {
 	// TTL is the lease, which is how long a dead holder blocks others. The default is 30 seconds.
 	TTL time.Duration
-	// Wait is how long to queue for a lock that is held. The default is not to wait.
+	// Wait is how long to queue for a lock that is held. The default is 30 seconds; see also [NoWait].
 	Wait time.Duration
 	// Store names another lock store than the client's default.
 	Store string
@@ -66,7 +70,7 @@ func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 	}
 	defer lock.lose(nil)
 
-	since, err := lock.acquire(ctx, options.Wait)
+	since, err := lock.acquire(ctx, max(cmp.Or(options.Wait, defaultLockWait), 0))
 	if err != nil {
 		if !errors.Is(err, ErrLockTimeout) {
 			_ = lock.release(ctx) // It may have been granted, with the response lost.

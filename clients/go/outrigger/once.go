@@ -61,9 +61,10 @@ func (s *State) once(ctx context.Context, id string, run func(*Tx) (any, error))
 			return nil, err
 		}
 		operations = append(operations, wire.Operation{Operation: operationUpsert, Request: &wire.SaveStateItem{
-			Key:     stored.Key,
-			Value:   outcome,
-			Options: &wire.WriteOptions{Concurrency: firstWrite},
+			Key:      stored.Key,
+			Value:    outcome,
+			Metadata: map[string]string{metadataSkipOutbox: "true"},
+			Options:  &wire.WriteOptions{Concurrency: firstWrite},
 		}})
 		if duplicate, err = s.commit(ctx, id, operations); err != nil {
 			if err = retries.afterFailure(ctx, err); err != nil {
@@ -82,7 +83,7 @@ func attempt(tx *Tx, run func(*Tx) (any, error)) ([]wire.Operation, json.RawMess
 	// The failure comes first: a refusal that rests on a failed read must not become final.
 	err = cmp.Or(failure, err)
 	var outcome receipt
-	if rejected := rejectionIn(err); rejected != nil {
+	if rejected := rejectionIn(err); rejected != nil && rejected.isFinal() {
 		operations, err = nil, nil
 		outcome.Rejected = &refusal{rejected.Status, rejected.Message}
 	} else if err == nil {

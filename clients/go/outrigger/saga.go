@@ -15,6 +15,8 @@ const (
 	workflowComponent = "dapr"
 	propertyOutput    = "dapr.workflow.output"
 	propertyFailure   = "dapr.workflow.failure.error_message"
+
+	testHint = "on a test runtime, start it and call Finish to move the clock"
 )
 
 // SagaState says whether a saga has ended, and how.
@@ -116,7 +118,7 @@ func WaitForSaga[T any](ctx context.Context, saga Saga) (output T, _ error) {
 			return output, &Error{kind: ErrSagaFailed, Message: cmp.Or(status.Reason, string(status.State))}
 		}
 		if polls.pause(ctx) != nil {
-			return output, errorf("the saga %q is still %s: %w", saga.id, status.State, context.Cause(ctx))
+			return output, errorf("the saga %q is still %s (%s): %w", saga.id, status.State, testHint, context.Cause(ctx))
 		}
 	}
 }

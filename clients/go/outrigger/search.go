@@ -39,7 +39,8 @@ type Sort struct {
 	Descending bool
 }
 
-// List iterates over the entries of a store, except the receipts of [Once]. An error ends the iteration.
+// List iterates over the entries of a store, except the receipts of [Once] and the generations of
+// [Project]. An error ends the iteration.
 func List[T any](ctx context.Context, state *State, options ListOptions) iter.Seq2[Entry[T], error] {
 	return entries[T](func(after string) ([]wire.BulkStateItem, string, error) {
 		query := url.Values{
@@ -89,7 +90,7 @@ func entries[T any](page func(cursor string) ([]wire.BulkStateItem, string, erro
 				return
 			}
 			for _, item := range items {
-				if strings.HasPrefix(item.Key, receiptPrefix) {
+				if strings.HasPrefix(item.Key, receiptPrefix) || strings.HasPrefix(item.Key, generationPrefix) {
 					continue
 				}
 				entry, err := decodeEntry[T](rawEntry{item.Key, item.Data, item.ETag, true})

@@ -160,6 +160,9 @@ func Update[T any](ctx context.Context, state *State, key string, change func(T)
 }
 
 func (s *State) read(ctx context.Context, key string) (rawEntry, error) {
+	if s.lock != nil { // A holder must see what the one before it wrote.
+		return s.readLatest(ctx, key)
+	}
 	return s.get(ctx, key, nil)
 }
 

@@ -3,15 +3,12 @@ package outrigger
 import (
 	"context"
 	"log/slog"
-
-	"outrigger.dev/outrigger.git/clients/go/internal/wire"
 )
 
 const (
-	eventRoutes = "/outrigger/events/"
-	inboxPrefix = "inbox:"
-	// A rebuild deletes the marks of projections, and no others.
-	projectionPrefix = "projection:"
+	eventRoutes      = "/dapr/events/"
+	inboxPrefix      = "inbox:"
+	generationPrefix = "outrigger-generation:"
 
 	verdictSuccess = "SUCCESS"
 	verdictDrop    = "DROP"
@@ -41,11 +38,11 @@ func WithDeadLetterTopic(topic string) SubscribeOption {
 // After an error, the event is delivered again, also if its data does not fit D. [Reject] drops the event.
 // A second subscription to the same topic panics.
 func Subscribe[D any](app *App, topic string, handler func(context.Context, *Tx, Event[D]) error, options ...SubscribeOption) {
-	app.subscribe(topic, options, func(ctx context.Context, id string, raw envelope) (string, error) {
+	app.subscribe(topic, options, func(ctx context.Context, _ subscription, id string, raw envelope) (string, error) {
 		err := applyOnce(ctx, app.state, id, raw, func(ctx context.Context, tx *Tx, event StreamEvent[D]) error {
 			return handler(ctx, tx, event.Event)
 		})
-		if rejected := rejectionIn(err); rejected != nil {
+		if rejected := rejectionIn(err); rejected != nil && rejected.isFinal() {
 			slog.WarnContext(ctx, "outrigger: an event was rejected", "topic", topic, "id", raw.ID, "reason", rejected.Message)
 			return verdictDrop, nil
 		}
@@ -57,11 +54,26 @@ func Subscribe[D any](app *App, topic string, handler func(context.Context, *Tx,
 // including [StreamDeleted], and each event has its effect once. Any error, even [Reject], holds up the
 // stream until a retry succeeds.
 //
-// Before `outrigger stream rebuild`, delete the view and the keys that begin with "inbox:projection:".
+// Before `outrigger stream rebuild`, delete the view, and give the key
+// "outrigger-generation:PUBSUB/TOPIC/APP" a value that it has never had.
 func Project[D any](app *App, topic string, handler func(context.Context, *Tx, StreamEvent[D]) error, options ...SubscribeOption) {
-	app.subscribe(topic, options, func(ctx context.Context, id string, raw envelope) (string, error) {
-		return verdictSuccess, applyOnce(ctx, app.state, projectionPrefix+id, raw, handler)
+	app.subscribe(topic, options, func(ctx context.Context, s subscription, id string, raw envelope) (string, error) {
+		generation, err := app.generation(ctx, s)
+		if err != nil {
+			return "", err
+		}
+		return verdictSuccess, applyOnce(ctx, app.state, digest(id+"\n"+generation), raw, handler)
 	})
+}
+
+// generation is what an operator changes before a rebuild, so that no event passes for a duplicate.
+func (a *App) generation(ctx context.Context, s subscription) (string, error) {
+	appID, err := a.appID(ctx)
+	if err != nil {
+		return "", err
+	}
+	entry, err := a.state.readLatest(ctx, generationPrefix+s.PubSub+"/"+s.Topic+"/"+appID)
+	return string(entry.Value), err
 }
 
 // applyOnce needs no receipt, since an event has no result. A rejection leaves no record, so that a
@@ -81,12 +93,13 @@ func applyOnce[D any](ctx context.Context, state *State, id string, raw envelope
 	return err
 }
 
-func (a *App) subscribe(topic string, options []SubscribeOption, deliver func(context.Context, string, envelope) (string, error)) {
+func (a *App) subscribe(topic string, options []SubscribeOption, deliver func(context.Context, subscription, string, envelope) (string, error)) {
 	s := subscription{PubSub: a.state.client.config.PubSub, Topic: topic}
 	for _, apply := range options {
 		apply(&s)
 	}
-	s.Route = eventRoutes + routeSegment(s.PubSub) + "/" + routeSegment(topic)
+	// No gateway serves /dapr. The digest keeps a topic's characters out of the route.
+	s.Route = eventRoutes + identity(s.PubSub, topic)
 	a.subscriptions = append(a.subscriptions, s)
 	a.mux.HandleFunc("POST "+s.Route, withBody(func(ctx context.Context, body []byte) (any, error) {
 		event, err := parseEnvelope(body)
@@ -98,18 +111,10 @@ func (a *App) subscribe(topic string, options []SubscribeOption, deliver func(co
 			return nil, err
 		}
 		// Apps can share a store, and an event's id is unique only within its source or its stream.
-		verdict, err := deliver(ctx, identity(appID, s.PubSub, topic, event.Source, event.Subject, event.ID), event)
+		verdict, err := deliver(ctx, s, identity(appID, s.PubSub, topic, event.Source, event.Subject, event.ID), event)
 		if err != nil {
 			return nil, errorf("the event %q of %q: %w", event.ID, topic, err)
 		}
 		return map[string]string{"status": verdict}, nil
 	}))
-}
-
-// routeSegment avoids escapes in a route. If anything on the way decoded one, the 404 would drop the event.
-func routeSegment(name string) string {
-	if wire.Escape(name) == name {
-		return name
-	}
-	return digest(name)
 }

@@ -14,13 +14,16 @@ const (
 	operationUpsert  = "upsert"
 	operationDelete  = "delete"
 	operationPublish = "publish"
+
+	metadataSkipOutbox = "outbox.skip"
 )
 
 // Tx collects writes and events for one commit. Read from it with [Get] or [Lookup], which see its
 // own writes. It is safe for concurrent use, and panics if it is written to after its function has returned.
 //
 // A key that is read and then written is guarded: if someone else changes it first, the whole function
-// runs again. A key that is only read is not guarded, so write it back if the commit depends on it.
+// runs again. A key that is only read is not guarded, so write it back, with its TTL, if the commit
+// depends on it.
 type Tx struct {
 	state *State
 	id    string
@@ -151,8 +154,10 @@ func (s *State) commit(ctx context.Context, id string, operations []wire.Operati
 	if id == "" && len(operations) == 0 {
 		return false, nil
 	}
-	// Without this, a store with an outbox would publish each value, receipts included.
-	metadata := map[string]string{"outbox.skip": "true"}
+	metadata := map[string]string{}
+	if s.client.config.SkipOutbox {
+		metadata[metadataSkipOutbox] = "true"
+	}
 	if id != "" {
 		metadata["inboxId"] = id
 	}

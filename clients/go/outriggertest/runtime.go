@@ -26,6 +26,8 @@ import (
 const (
 	testRoutes     = "/v1.0-alpha1/test/"
 	defaultTimeout = 30 * time.Second
+	// timeoutsPerWait is how many timeouts the runtime allows one Advance or Finish in all.
+	timeoutsPerWait = 10
 	// timeoutMargin lets the runtime report a timeout first, since it knows what hangs.
 	timeoutMargin = 15 * time.Second
 	// attachedTimeout is generous, because `outrigger simulate` has a limit of its own.
@@ -109,7 +111,7 @@ func Start(t testing.TB, options Options) *Runtime {
 	if err != nil {
 		t.Fatalf("outriggertest: %v", err)
 	}
-	r := connect(t, localURL(ports.Port), options.Timeout+timeoutMargin)
+	r := connect(t, localURL(ports.Port), timeoutsPerWait*options.Timeout+timeoutMargin)
 	r.ports = ports
 	t.Cleanup(func() {
 		if !t.Failed() && !t.Skipped() {

@@ -23,6 +23,8 @@ func main() {
 	outrigger.HandleOnce(app, "POST /charge", charge)
 	outrigger.HandleOnce(app, "POST /deposit", deposit)
 	outrigger.HandleOnce(app, "POST /payout", payout)
+	outrigger.HandleOnce(app, "POST /careless", careless)
+	outrigger.Subscribe(app, "careless", carelessSubscriber)
 	outrigger.Subscribe(app, "charged", countRevenue)
 	outrigger.Project(app, ledger, projectBalance)
 	for path, handler := range routes {
@@ -63,7 +65,7 @@ var kinds = map[error]string{
 }
 
 func describe(err error) object {
-	result := object{"error": "runtime", "code": nil}
+	result := object{"error": "runtime", "code": nil, "message": err.Error()}
 	for kind, name := range kinds {
 		if errors.Is(err, kind) {
 			result["error"] = name

@@ -40,6 +40,27 @@ func payout(ctx context.Context, tx *outrigger.Tx, in money) (any, error) {
 	return outrigger.Call[any](ctx, client, "bank", "/transfers", in, outrigger.WithIdempotencyKey(tx.Key("bank")))
 }
 
+type carelessInput struct {
+	Key    string
+	Runs   []int
+	Status int
+}
+
+func careless(ctx context.Context, tx *outrigger.Tx, in carelessInput) (any, error) {
+	in.Runs[0]++
+	found, _ := outrigger.Get[any](ctx, tx, in.Key)
+	if found == nil && in.Status != 0 {
+		return nil, outrigger.RejectWithStatus(in.Status, "absent")
+	}
+	tx.Put(in.Key, in.Runs)
+	return nil, nil
+}
+
+func carelessSubscriber(ctx context.Context, tx *outrigger.Tx, event outrigger.Event[carelessInput]) error {
+	_, err := careless(ctx, tx, event.Data)
+	return err
+}
+
 func countRevenue(ctx context.Context, tx *outrigger.Tx, event outrigger.Event[money]) error {
 	return add(ctx, tx, "revenue", event.Data.Cents)
 }

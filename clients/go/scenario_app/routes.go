@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"iter"
@@ -9,7 +10,10 @@ import (
 	"outrigger.dev/outrigger.git/clients/go/outrigger"
 )
 
-const ledger = "ledger"
+const (
+	ledger       = "ledger"
+	pollInterval = 50 * time.Millisecond
+)
 
 // input has the fields of all routes.
 type input struct {
@@ -17,7 +21,7 @@ type input struct {
 
 	Value, Filter, Body, Input, Data json.RawMessage
 	TTLSeconds, WaitSeconds          float64
-	Amount, Cents, HoldMs            int64
+	Amount, Cents                    int64
 	PageSize                         int
 	CreateOnly                       bool
 }
@@ -46,7 +50,11 @@ var routes = map[string]route{
 		return keysOf(outrigger.Query[any](ctx, state, outrigger.QueryOptions{Filter: in.Filter, PageSize: in.PageSize}))
 	},
 	"/relay": func(ctx context.Context, in input) (object, error) {
-		response, err := outrigger.Call[any](ctx, client, in.App, in.Path, in.Body)
+		var options []outrigger.CallOption
+		if in.Key != "" {
+			options = append(options, outrigger.WithIdempotencyKey(in.Key))
+		}
+		response, err := outrigger.Call[any](ctx, client, in.App, in.Path, in.Body, options...)
 		return object{"response": response}, err
 	},
 	"/saga/start": func(ctx context.Context, in input) (object, error) {
@@ -103,21 +111,30 @@ func count(ctx context.Context, in input) (_ object, err error) {
 
 func locked(ctx context.Context, in input) (object, error) {
 	var value int64
-	options := outrigger.LockOptions{TTL: duration(in.TTLSeconds), Wait: duration(in.WaitSeconds)}
+	options := outrigger.LockOptions{TTL: duration(in.TTLSeconds), Wait: cmp.Or(duration(in.WaitSeconds), outrigger.NoWait)}
 	err := client.WithLock(ctx, in.Name, options, func(ctx context.Context, lock *outrigger.Lock) (err error) {
 		if value, err = outrigger.Get[int64](ctx, lock.State(), "locked/"+in.Name); err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(time.Duration(in.HoldMs) * time.Millisecond):
-			value++
-			return lock.State().Put(ctx, "locked/"+in.Name, value)
+		if err = waitWhileSet(ctx, "hold/"+in.Name); err != nil {
+			return err
 		}
+		value++
+		return lock.State().Put(ctx, "locked/"+in.Name, value)
 	})
 	return object{"value": value}, err
 }
+
+func waitWhileSet(ctx context.Context, key string) error {
+	for {
+		if isSet, err := outrigger.Get[bool](ctx, state, key); err != nil || !isSet {
+			return err
+		}
+		time.Sleep(pollInterval)
+	}
+}
+
+func zero() int64 { return 0 }
 
 func sum(total int64, event outrigger.StreamEvent[money]) int64 {
 	return total + event.Data.Cents
@@ -132,9 +149,9 @@ func book(ctx context.Context, in input) (_ object, err error) {
 		return []outrigger.NewEvent[money]{{Type: "booked", Data: money{in.Cents}}}, nil
 	}
 	if in.ID == "" {
-		_, err = outrigger.UpdateStream(ctx, stream, 0, sum, decide)
+		_, err = outrigger.UpdateStream(ctx, stream, zero, sum, decide)
 	} else {
-		_, err = outrigger.UpdateStreamOnce(ctx, stream, in.ID, 0, sum, decide)
+		_, err = outrigger.UpdateStreamOnce(ctx, stream, in.ID, zero, sum, decide)
 	}
 	return object{}, err
 }
@@ -148,7 +165,7 @@ func history(ctx context.Context, in input) (object, error) {
 		}
 		events = append(events, object{"version": event.Version, "type": event.Type, "data": event.Data})
 	}
-	total, _, err := outrigger.LoadStream(ctx, stream, 0, sum)
+	total, _, err := outrigger.LoadStream(ctx, stream, zero, sum)
 	return object{"events": events, "sum": total}, err
 }
 

@@ -78,7 +78,7 @@ func TestOvertakenStreamUpdateCanWaitForItsProjection(t *testing.T) {
 	stream := outrigger.NewStream[int](rt.Client, "ledger", "ada")
 	book := func(cents int, meanwhile func()) outrigger.Appended {
 		fold := func(sum int, event outrigger.StreamEvent[int]) int { return sum + event.Data }
-		return must(outrigger.UpdateStreamOnce(ctx, stream, "id", 0, fold, func(int) ([]outrigger.NewEvent[int], error) {
+		return must(outrigger.UpdateStreamOnce(ctx, stream, "id", func() int { return 0 }, fold, func(int) ([]outrigger.NewEvent[int], error) {
 			meanwhile()
 			return []outrigger.NewEvent[int]{{Type: "opened"}, {Type: "booked", Data: cents}}, nil
 		}))

@@ -71,3 +71,17 @@ func TestCancelledSagaFails(t *testing.T) {
 	is(t, err, outrigger.ErrSagaFailed)
 	mentions(t, err, "cancel")
 }
+
+func TestFoldMayChangeItsStateInPlace(t *testing.T) {
+	stream := outrigger.NewStream[int](start(t, "--resources-path=testdata/resources.yaml").Client, "ledger", "a")
+	must(stream.Append(ctx, 0, outrigger.NewEvent[int]{Type: "booked", Data: 5}))
+	initial := func() map[string]int { return map[string]int{} }
+	fold := func(sums map[string]int, event outrigger.StreamEvent[int]) map[string]int {
+		sums[event.Type] += event.Data
+		return sums
+	}
+	for range 2 {
+		sums, _, err := outrigger.LoadStream(ctx, stream, initial, fold)
+		equal(t, must(sums, err)["booked"], 5)
+	}
+}

@@ -2,6 +2,7 @@ package tests
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -22,7 +23,7 @@ func TestHangingRenewalCancelsBeforeTheLeaseEnds(t *testing.T) {
 			forward(rt, w, r)
 		}
 	})
-	options := outrigger.LockOptions{TTL: 3 * time.Second}
+	options := outrigger.LockOptions{TTL: 5 * time.Second, Wait: outrigger.NoWait}
 	err := client.WithLock(ctx, "job", options, func(block context.Context, _ *outrigger.Lock) error {
 		select {
 		case <-block.Done():
@@ -55,11 +56,27 @@ func TestLockIsReleasedAfterCancellationAndPanic(t *testing.T) {
 	client := start(t).Client
 	defer func() {
 		equal(t, recover(), "bug")
-		is(t, client.WithLock(ctx, "job", outrigger.LockOptions{}, doNothing), nil)
+		is(t, client.WithLock(ctx, "job", outrigger.LockOptions{Wait: outrigger.NoWait}, doNothing), nil)
 	}()
 	cancellable, cancel := context.WithCancel(ctx)
 	t.Error(client.WithLock(cancellable, "job", outrigger.LockOptions{}, func(context.Context, *outrigger.Lock) error {
 		cancel()
 		panic("bug")
 	}))
+}
+
+func TestLockWaitsByDefaultAndReadsStrongly(t *testing.T) {
+	client := clientOf(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			equal(t, r.URL.Query().Get("consistency"), "strong")
+		} else if !strings.Contains(r.URL.Path, "/unlock/") {
+			mentions(t, string(must(io.ReadAll(r.Body))), `"waitInSeconds":30`)
+		}
+		must(io.WriteString(w, `{"success":true,"status":0}`))
+	})
+	err := client.WithLock(ctx, "job", outrigger.LockOptions{}, func(block context.Context, lock *outrigger.Lock) error {
+		_, err := outrigger.Get[any](block, lock.State(), "k")
+		return err
+	})
+	is(t, err, nil)
 }

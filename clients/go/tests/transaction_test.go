@@ -63,3 +63,14 @@ func TestDuplicateWithoutReceiptIsNoSuccess(t *testing.T) {
 	_, err := outrigger.Once(ctx, state, "id", run)
 	mentions(t, err, "unknown")
 }
+
+func TestWritesCanSkipTheOutbox(t *testing.T) {
+	rt := start(t, "--resources-path=testdata/resources.yaml")
+	client := outrigger.NewClient(outrigger.Config{Endpoint: rt.URL, StateStore: "announced", SkipOutbox: true})
+	must(outrigger.Once(ctx, client.State(), "id", func(_ context.Context, tx *outrigger.Tx) (any, error) {
+		tx.Put("k", 1)
+		tx.Publish("outbox", 2)
+		return nil, nil
+	}))
+	equal(t, len(outriggertest.Events[int](rt, "outbox")), 1)
+}

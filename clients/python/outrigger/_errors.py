@@ -2,6 +2,9 @@
 
 from typing import Any
 
+# The runtime does not store these either, since a retry with the same key may succeed.
+TEMPORARY_STATUSES = {401, 403, 408, 425, 429, 431}
+
 
 class OutriggerError(Exception):
     """The base of all errors.
@@ -56,3 +59,8 @@ class Rejected(OutriggerError):
         if not 400 <= status < 500:
             raise ValueError(f"a refusal needs a 4xx status, not {status}")
         super().__init__(message, status=status)
+
+    @property
+    def is_final(self) -> bool:
+        """False for a status such as 429, after which a retry runs the handler again."""
+        return self.status not in TEMPORARY_STATUSES

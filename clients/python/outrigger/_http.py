@@ -74,5 +74,8 @@ class Response:
                 elif code in CONFLICT_CODES and self.status == HTTPStatus.CONFLICT:
                     kind = Conflict
                 return kind(message, code=code, status=self.status)
+            # FastAPI calls it `detail`.
+            case {"message": str(message)} | {"detail": str(message)}:
+                return OutriggerError(f"status {self.status}: {message}", status=self.status)
             case body:
                 return OutriggerError(f"status {self.status}: {body}", status=self.status)

@@ -1,5 +1,6 @@
 """The routes that `clients/scenarios` expects of every client library."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,6 +24,7 @@ from outrigger.fastapi import Outrigger
 
 Json = dict[str, Any]
 
+POLL_SECONDS = 0.05
 ERROR_KINDS = {
     Conflict: "conflict",
     LockLost: "lock-lost",
@@ -48,7 +50,8 @@ class Account:
 
 @app.exception_handler(OutriggerError)
 async def name_error(request: Request, error: OutriggerError) -> JSONResponse:
-    return JSONResponse({"error": ERROR_KINDS.get(type(error), "runtime"), "code": error.code}, 500)
+    kind = ERROR_KINDS.get(type(error), "runtime")
+    return JSONResponse({"error": kind, "code": error.code, "message": error.message}, 500)
 
 
 @app.post("/charge")
@@ -78,6 +81,20 @@ async def deposit(payment: Payment, tx: AsyncTransaction) -> Account:
 async def payout(body: Json, tx: AsyncTransaction) -> Any:
     tx.put("payout", body["cents"])
     return await client.call("bank", "/transfers", body, idempotency_key=tx.key("bank"))
+
+
+@app.post("/careless")
+@outrigger.once
+@outrigger.subscribe("careless")
+async def careless(body: Json, tx: AsyncTransaction) -> None:
+    """Changes its input, ignores a failed read, and refuses with `status` if the key is absent."""
+    body["runs"][0] += 1
+    found = None
+    with suppress(OutriggerError):
+        found = await tx.get(body["key"])
+    if found is None and "status" in body:
+        raise Rejected("absent", body["status"])
+    tx.put(body["key"], body["runs"])
 
 
 @outrigger.subscribe("charged")
@@ -142,7 +159,10 @@ async def count(body: Json) -> Json:
 
 @app.post("/relay")
 async def relay(body: Json) -> Json:
-    return {"response": await client.call(body["app"], body["path"], body["body"])}
+    response = await client.call(
+        body["app"], body["path"], body["body"], idempotency_key=body.get("key")
+    )
+    return {"response": response}
 
 
 @app.post("/locked")
@@ -150,7 +170,8 @@ async def locked(body: Json) -> Json:
     key = f"locked/{body['name']}"
     async with client.lock(body["name"], ttl=body["ttlSeconds"], wait=body["waitSeconds"]) as lock:
         value = (await lock.state.get(key, int) or 0) + 1
-        await lock.sleep(body["holdMs"] / 1000)
+        while await client.state.get(f"hold/{body['name']}"):
+            await lock.sleep(POLL_SECONDS)
         await lock.state.put(key, value)
     return {"value": value}
 

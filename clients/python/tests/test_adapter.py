@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from typing import Annotated
 
 import pytest
-from fastapi import Depends, FastAPI, HTTPException
+from fastapi import BackgroundTasks, Depends, FastAPI, HTTPException, Response
 from fastapi.testclient import TestClient
 
-from outrigger import Event, Rejected, Transaction
+from outrigger import AsyncTransaction, Event, Rejected, Transaction
 from outrigger.fastapi import Outrigger
 from outrigger.testing import Runtime
 
@@ -44,6 +44,49 @@ def test_each_attempt_gets_the_original_body(app: FastAPI, outrigger: Outrigger)
 
     assert TestClient(app).post("/", json={"cents": 5}, headers=INBOX_ID).status_code == 200
     assert seen == [6, 6]
+
+
+@pytest.mark.parametrize("path", ["/sync", "/async"])
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_only_the_committed_attempt_leaves_tasks_and_cookies(
+    app: FastAPI, outrigger: Outrigger, path: str, is_overtaken: bool
+) -> None:
+    mails: list[str] = []
+
+    class Mailer:
+        def __init__(self, background: BackgroundTasks, response: Response) -> None:
+            self.background = background
+            self.response = response
+            self.send("dependency")
+
+        def send(self, mail: str) -> None:
+            self.background.add_task(mails.append, mail)
+            self.response.set_cookie(mail)
+
+    def attempt(mailer: Mailer, found: object) -> None:
+        mailer.send("second" if found else "first")
+        if not found:
+            mailer.response.status_code = 201
+            outrigger.client.state.put("order", "a conflict")
+        elif is_overtaken:
+            outrigger.client.once("1", lambda _: None)
+
+    @app.post("/sync")
+    @outrigger.once
+    def order(mailer: Annotated[Mailer, Depends()], tx: Transaction) -> None:
+        attempt(mailer, tx.get("order"))
+        tx.put("order", 1)
+
+    @app.post("/async")
+    @outrigger.once
+    async def async_order(mailer: Annotated[Mailer, Depends()], tx: AsyncTransaction) -> None:
+        attempt(mailer, await tx.get("order"))
+        tx.put("order", 1)
+
+    response = TestClient(app).post(path, headers=INBOX_ID)
+    assert response.status_code == 200
+    assert mails == (["dependency"] if is_overtaken else ["dependency", "second"])
+    assert sorted(response.cookies) == mails
 
 
 def test_only_a_final_http_exception_is_recorded(app: FastAPI, outrigger: Outrigger) -> None:

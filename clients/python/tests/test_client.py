@@ -1,11 +1,15 @@
 """The parts of the API that the scenario apps do not use."""
 
+import asyncio
 from datetime import timedelta
 
 import pytest
 
 from outrigger import (
+    AsyncClient,
+    AsyncTransaction,
     CallFailed,
+    Client,
     Conflict,
     NewEvent,
     OutriggerError,
@@ -46,11 +50,36 @@ def test_endless_conflicts_are_raised(runtime: Runtime, monkeypatch: pytest.Monk
     assert runtime.client.state.get("runs") == 3
 
 
-def test_the_receipt_of_a_call_outlives_any_key(runtime: Runtime) -> None:
+def test_a_receipt_expires_with_its_inbox_id(runtime: Runtime) -> None:
     ids = ["own", "outrigger-call-1"]
     assert [runtime.client.once(id, lambda _: 1) for id in ids] == [1, 1]
+    runtime.advance("167h")
+    assert [runtime.client.once(id, lambda _: 2) for id in ids] == [1, 1]
     runtime.advance("365d")
-    assert [runtime.client.once(id, lambda _: 2) for id in ids] == [2, 1]
+    assert [runtime.client.once(id, lambda _: 3) for id in ids] == [3, 3]
+
+
+def test_a_cancelled_read_prevents_the_commit(runtime: Runtime) -> None:
+    async def work(tx: AsyncTransaction) -> None:
+        read = asyncio.create_task(tx.get("key", int))
+        await asyncio.sleep(0)
+        read.cancel()
+        await asyncio.wait([read])
+        tx.put("key", 1)
+
+    with pytest.raises(OutriggerError, match="cancelled"):
+        asyncio.run(AsyncClient(runtime.endpoint).transaction(work))
+    assert runtime.client.state.get("key") is None
+
+
+def test_writes_can_skip_the_outbox(runtime: Runtime) -> None:
+    def work(tx: Transaction) -> None:
+        tx.put("key", 1)
+        tx.publish("outbox", 2)
+
+    with Client(runtime.endpoint, skip_outbox=True) as client:
+        client.once("1", work)
+    assert [event.data for event in runtime.events("outbox")] == [2]
 
 
 def test_etags_and_sorted_queries(runtime: Runtime) -> None:
@@ -89,7 +118,7 @@ def test_a_failed_call_has_status_and_body(runtime: Runtime) -> None:
 
 def test_a_saga_can_be_waited_for_and_cancelled(runtime: Runtime) -> None:
     sagas = runtime.client.sagas
-    with pytest.raises(TimedOut):
+    with pytest.raises(TimedOut, match="call finish"):
         sagas.run("hold", id="1", timeout=0.05)
     with pytest.raises(AssertionError, match="has not ended"):
         runtime.finish(within="1h")

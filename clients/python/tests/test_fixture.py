@@ -59,3 +59,13 @@ def test_attach_reaches_a_runtime_until_it_stops(monkeypatch: pytest.MonkeyPatch
         attached.close()
     with pytest.raises(OutriggerError, match="no test runtime"):
         Runtime.attach()
+
+
+def test_a_wait_has_its_own_timeout() -> None:
+    with Runtime.start() as runtime:
+        runtime.advance("1d", timeout=90)
+        runtime.finish(timeout=90)
+        runtime.client.state.put("key", 1)
+        with pytest.raises(OutriggerError) as failure:
+            runtime.settle(quiet=20, timeout=0.1)
+        assert failure.value.code == "ERR_TEST_NOT_SETTLED"

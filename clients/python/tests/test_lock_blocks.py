@@ -10,7 +10,7 @@ from outrigger.testing import Runtime
 
 pytestmark = pytest.mark.outrigger(stubs=["shop"])
 
-TTL = 0.5
+TTL = 2
 
 
 def test_a_loss_cancels_an_async_block_but_not_its_task(runtime: Runtime) -> None:
@@ -19,7 +19,7 @@ def test_a_loss_cancels_an_async_block_but_not_its_task(runtime: Runtime) -> Non
             with pytest.raises(LockLost):
                 async with client.lock("nightly", ttl=TTL):
                     runtime.advance("1m")
-                    await asyncio.sleep(5)
+                    await asyncio.sleep(10 * TTL)
                     pytest.fail("the block was not cancelled")
             await client.state.put("after", True)
 
@@ -32,7 +32,7 @@ def test_a_cancelled_task_releases(runtime: Runtime) -> None:
         async with AsyncClient(runtime.endpoint) as client, client.lock("nightly"):
             task = asyncio.current_task()
             assert task and task.cancel()
-            await asyncio.sleep(5)
+            await asyncio.sleep(10 * TTL)
 
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(main())

@@ -28,6 +28,7 @@ interface Payment extends Amount {
   customer: string;
 }
 
+const POLL_MS = 50;
 const ERROR_KINDS = [
   [Conflict, "conflict"],
   [LockLost, "lock-lost"],
@@ -51,7 +52,11 @@ function route<T>(path: string, handler: (body: T) => Promise<unknown>): void {
     } catch (error) {
       if (!(error instanceof OutriggerError)) throw error;
       const kind = ERROR_KINDS.find(([type]) => error instanceof type)?.[1] ?? "runtime";
-      sendJson(response.status(500), { error: kind, code: error.code ?? null });
+      sendJson(response.status(500), {
+        error: kind,
+        code: error.code ?? null,
+        message: error.message,
+      });
     }
   });
 }
@@ -94,6 +99,18 @@ app.post(
   }),
 );
 
+async function careless(
+  body: { key: string; runs: [number]; status?: number },
+  tx: Transaction,
+): Promise<void> {
+  body.runs[0] += 1;
+  const found = await tx.get(body.key).catch(() => undefined);
+  if (found === undefined && body.status) throw new Rejected("absent", body.status);
+  tx.put(body.key, body.runs);
+}
+
+app.post("/careless", service.once(careless));
+service.subscribe("careless", careless);
 service.subscribe<Amount>("charged", (data, tx) => addTo(tx, "revenue", data));
 service.project<Amount>("ledger", async ({ stream, type, data }, tx) => {
   if (type === "outrigger.stream.deleted") tx.delete(`balance/${stream}`);
@@ -118,14 +135,15 @@ route<{ key: string; amount: Integer; id?: string }>("/count", async ({ key, amo
   return { value: await client.counters.get(key) };
 });
 
-route<{ app: string; path: string; body: unknown }>("/relay", async (call) => ({
-  response: (await client.call(call.app, call.path, call.body)) ?? null,
+route<{ app: string; path: string; body: unknown; key?: string }>("/relay", async (call) => ({
+  response:
+    (await client.call(call.app, call.path, call.body, { idempotencyKey: call.key })) ?? null,
 }));
 
-route<{ name: string; holdMs: number } & LockOptions>("/locked", ({ name, holdMs, ...options }) => {
+route<{ name: string } & LockOptions>("/locked", ({ name, ...options }) => {
   const increment = async ({ state, signal }: Lock) => {
     const value = plus(await state.get<Integer>(`locked/${name}`), 1);
-    await sleep(holdMs, undefined, { signal });
+    while (await client.state.get(`hold/${name}`)) await sleep(POLL_MS, undefined, { signal });
     await state.put(`locked/${name}`, value);
     return { value };
   };
@@ -135,13 +153,13 @@ route<{ name: string; holdMs: number } & LockOptions>("/locked", ({ name, holdMs
 route<{ stream: string; id?: string } & Amount>("/book", async ({ stream, cents, id }) => {
   const decide = (sum: bigint) =>
     plus(sum, cents) < 0 ? [] : [{ type: "booked", data: { cents } }];
-  await ledger(stream).update(0n, addEvent, decide, { id });
+  await ledger(stream).update(() => 0n, addEvent, decide, { id });
 });
 route<{ stream: string }>("/history", async ({ stream }) => {
   const events = [];
   for await (const { version, type, data } of ledger(stream).read())
     events.push({ version, type, data });
-  return { events, sum: (await ledger(stream).load(0n, addEvent)).state };
+  return { events, sum: (await ledger(stream).load(() => 0n, addEvent)).state };
 });
 
 route<{ name: string; id: string; input: unknown }>("/saga/start", async ({ name, id, input }) => ({

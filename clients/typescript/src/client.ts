@@ -1,5 +1,5 @@
 import { Counters } from "./counters.js";
-import { CallFailed } from "./errors.js";
+import { CallFailed, checkNotEmpty } from "./errors.js";
 import { publishMetadata, type PublishOptions } from "./events.js";
 import * as api from "./generated.js";
 import { jsonOrText } from "./json.js";
@@ -25,7 +25,10 @@ export interface Components {
   onPending?: OnPending;
 }
 
-export interface ClientOptions extends ConnectionOptions, Components {}
+export interface ClientOptions extends ConnectionOptions, Components {
+  /** A store's outbox gets only the events of `tx.publish`, and none for `tx.put`. */
+  skipOutbox?: boolean;
+}
 
 export interface CallOptions {
   /** By default `POST`. */
@@ -54,7 +57,7 @@ export class Client {
   constructor(options: ClientOptions, transport: Transport);
   constructor(options: ClientOptions = {}, transport = new Transport(options)) {
     const { pubsub = "pubsub", lockStore = "lockstore" } = options;
-    const store = new Store(transport, options.store ?? "statestore", options.onPending);
+    const store = new Store(transport, options.store ?? "statestore", options);
     this.#options = options;
     this.#transport = transport;
     this.scope = { store, pubsub, lockStore };
@@ -89,6 +92,7 @@ export class Client {
   ): Promise<T> {
     const route = api.invokeService(app, path);
     const { method = route.method, idempotencyKey, query, timeoutSeconds } = options;
+    checkNotEmpty(idempotencyKey, "the idempotency key");
     const headers = {
       "idempotency-key": idempotencyKey && headerText(idempotencyKey),
       ...options.headers,
@@ -114,7 +118,7 @@ export class Client {
 
   /**
    * A transaction that has its effect once for `id`, within a week. A duplicate gets the first
-   * result, or the first `Rejected`. After any other error, retry with the same id.
+   * result, or the first final `Rejected`. After any other error, retry with the same id.
    *
    * The result passes through JSON, so a `Date` becomes a string, and `undefined` becomes `null`.
    */
@@ -147,5 +151,5 @@ export class Client {
 
 /** Percent-encodes what a header cannot hold, and `%` itself, so that different keys stay different. */
 function headerText(text: string): string {
-  return text.replace(/[^!-~]|["%]/gu, encodeURIComponent);
+  return text.replace(/[^!-~]|["%\\]/gu, encodeURIComponent);
 }

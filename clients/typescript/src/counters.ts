@@ -1,3 +1,4 @@
+import { checkNotEmpty } from "./errors.js";
 import * as api from "./generated.js";
 import type { Store } from "./store.js";
 
@@ -7,6 +8,7 @@ export class Counters {
 
   /** Adds an amount, which may be negative. With `id`, it counts once however often it is sent. */
   async add(key: string, amount: number | bigint, { id }: { id?: string } = {}): Promise<void> {
+    checkNotEmpty(id, "the id");
     const body: api.AddToCounterBody = { add: amount, inboxId: id };
     await this.store.write(api.addToCounter(this.store.name, key), { body });
   }

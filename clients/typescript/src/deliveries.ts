@@ -1,16 +1,16 @@
 // Applies delivered events once, whatever the web framework.
 
 import type { Client } from "./client.js";
-import { identity } from "./digest.js";
+import { copy } from "./copy.js";
+import { identity, sha256 } from "./digest.js";
 import { OutriggerError, Rejected } from "./errors.js";
 import type { CloudEvent } from "./events.js";
 import * as api from "./generated.js";
+import { GENERATION_PREFIX } from "./keys.js";
 import { type StreamEvent, streamEvent } from "./stream.js";
 import { transact, type Transaction, type Work } from "./transaction.js";
 
 const INBOX_PREFIX = "inbox:";
-/** A rebuild deletes the marks of projections, and no others. */
-const PROJECTION_PREFIX = "projection:";
 
 /** Handles an event. Binary data arrives as a `Buffer`. */
 export type Subscriber<T> = (
@@ -41,17 +41,18 @@ export class Deliveries {
         ? (Buffer.from(event.data_base64, "base64") as T)
         : event.data;
     try {
-      await this.#applyOnce(id, (tx) => handler(data, tx, event));
+      await this.#applyOnce(id, (tx) => handler(copy(data), tx, copy(event)));
       return "SUCCESS";
     } catch (error) {
-      if (error instanceof Rejected) return "DROP";
-      throw error;
+      if (!(error instanceof Rejected && error.isFinal)) throw error;
+      console.warn("the event %s of %s was rejected: %s", event.id, this.topic, error.message);
+      return "DROP";
     }
   }
 
   async toProjection<T>(event: CloudEvent<T>, handler: Projection<T>): Promise<Outcome> {
-    const id = PROJECTION_PREFIX + (await this.#identity(event));
-    await this.#applyOnce(id, (tx) => handler(streamEvent(event), tx));
+    const id = sha256(`${await this.#identity(event)}\n${await this.#generation()}`);
+    await this.#applyOnce(id, (tx) => handler(streamEvent(copy(event)), tx));
     return "SUCCESS";
   }
 
@@ -65,9 +66,19 @@ export class Deliveries {
   async #identity({ source, subject, id }: CloudEvent): Promise<string> {
     // Events without an id would all pass for duplicates of the first.
     if (!id) throw new OutriggerError(`an event of ${this.topic} has no id`);
+    return identity(await this.#app(), this.pubsub, this.topic, source, subject ?? "", id);
+  }
+
+  /** An operator changes this before a rebuild, so that no event passes for a duplicate. */
+  async #generation(): Promise<string> {
+    const key = `${GENERATION_PREFIX}${this.pubsub}/${this.topic}/${await this.#app()}`;
+    return (await this.client.scope.store.read(key, "strong"))?.text ?? "";
+  }
+
+  async #app(): Promise<string> {
     const { transport } = this.client.scope.store;
     // An app beside a sidecar may not have the variable.
     this.#appId ||= (await transport.json<api.RuntimeMetadata>(api.getMetadata())).id;
-    return identity(this.#appId, this.pubsub, this.topic, source, subject ?? "", id);
+    return this.#appId;
   }
 }

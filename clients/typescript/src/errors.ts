@@ -1,4 +1,6 @@
 const DEFAULT_REJECTION_STATUS = 422;
+/** The runtime does not store these either, since a retry with the same key may succeed. */
+const TEMPORARY_STATUSES = new Set([401, 403, 408, 425, 429, 431]);
 
 interface Details {
   code?: string;
@@ -62,7 +64,7 @@ export class CallFailed extends OutriggerError {
   }
 }
 
-/** Throw this to refuse a request or an event for good. Its transaction then has no effect. */
+/** Throw this to refuse a request or an event. Its transaction then has no effect. */
 export class Rejected extends OutriggerError {
   override name = "Rejected";
   declare readonly status: number;
@@ -74,4 +76,14 @@ export class Rejected extends OutriggerError {
       throw new RangeError(`a refusal needs a 4xx status, not ${status}`);
     }
   }
+
+  /** False for a status such as 429, after which a retry runs the handler again. */
+  get isFinal(): boolean {
+    return !TEMPORARY_STATUSES.has(this.status);
+  }
+}
+
+/** Refuses an empty id, key or etag, which the runtime would take for none. */
+export function checkNotEmpty(text: string | undefined, what: string): void {
+  if (text === "") throw new RangeError(`${what} must not be empty`);
 }

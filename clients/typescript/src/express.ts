@@ -2,6 +2,7 @@ import { createServer, type Server } from "node:http";
 import type { ErrorRequestHandler, Express, Request, RequestHandler, Response } from "express";
 import { Client } from "./client.js";
 import { SAGA_HEADER } from "./context.js";
+import { copy } from "./copy.js";
 import { Deliveries, type Outcome, type Projection, type Subscriber } from "./deliveries.js";
 import { identity } from "./digest.js";
 import { OutriggerError, Rejected } from "./errors.js";
@@ -72,18 +73,20 @@ export class Service {
         sendError(response, request.get(SAGA_HEADER) ? 500 : 400, NEEDS_KEY);
         return;
       }
+      const body = request.body as T;
+      const attempt = (tx: Transaction) => {
+        request.body = copy(body);
+        return handler(request.body as T, tx, request);
+      };
       try {
-        sendJson(
-          response,
-          await this.client.once(id, (tx) => handler(request.body as T, tx, request)),
-        );
+        sendJson(response, await this.client.once(id, attempt));
       } catch (error) {
         this.#refuseOrFail(error, request, response);
       }
     };
   }
 
-  /** Applies each event of a topic once. `Rejected` drops the event; any other error redelivers it. */
+  /** Applies each event of a topic once. A final `Rejected` drops it; any other error redelivers it. */
   subscribe<T = unknown>(
     topic: string,
     handler: Subscriber<T>,
@@ -94,8 +97,8 @@ export class Service {
 
   /**
    * Applies each event of a topic of streams once and in order. Any error holds up the stream, so
-   * ignore the types that you do not need. Before a rebuild, delete the view and the keys below
-   * `inbox:projection:`.
+   * ignore the types that you do not need. Before a rebuild, delete the view, and give the key
+   * `outrigger-generation:PUBSUB/TOPIC/APP` a value that it has never had.
    */
   project<T = unknown>(
     topic: string,

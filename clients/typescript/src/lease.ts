@@ -10,9 +10,11 @@ import { MAX_TIMER_MS, MS_PER_SECOND } from "./time.js";
 import type { Transport } from "./transport.js";
 
 /** The share of the lifetime between renewals, which leaves room for one that fails. */
-const RENEWAL_SHARE = 0.25;
+const RENEWAL_SHARE = 0.3;
+/** The share of the lifetime after which a failed renewal is tried again. */
+const RETRY_SHARE = 0.05;
 /** The share of the lifetime that is relied on. The rest allows for drift and late timers. */
-const TRUSTED_SHARE = 0.85;
+const TRUSTED_SHARE = 0.8;
 const RELEASE_TIMEOUT_SECONDS = 5;
 const RELEASED = 0;
 
@@ -22,6 +24,7 @@ export class Lease {
   readonly #lost = new AbortController();
   /** Aborted at a loss, and at the release. */
   readonly #ended = new AbortController();
+  #renewAt = 0;
   #trustedUntil = Infinity;
   #expiry: NodeJS.Timeout | undefined;
 
@@ -95,7 +98,8 @@ export class Lease {
     const { signal } = this.#ended;
     while (!signal.aborted) {
       try {
-        await sleep(this.#shareMs(RENEWAL_SHARE), undefined, { signal });
+        const pauseMs = Math.max(this.#renewAt - performance.now(), this.#shareMs(RETRY_SHARE));
+        await sleep(pauseMs, undefined, { signal });
         this.check();
         await this.#renew();
       } catch {
@@ -111,6 +115,7 @@ export class Lease {
     const renewed = await this.transport.json<api.LockResponse>(api.renewLock(this.store), {
       body,
       signal,
+      timeoutSeconds: this.ttlSeconds * RENEWAL_SHARE,
     });
     if (signal.aborted) return;
     if (renewed.success) this.#trustFrom(sentAt);
@@ -119,6 +124,7 @@ export class Lease {
 
   /** The lifetime counts from before the request, since the store cannot have begun it earlier. */
   #trustFrom(sentAt: number): void {
+    this.#renewAt = sentAt + this.#shareMs(RENEWAL_SHARE);
     this.#trustedUntil = sentAt + this.#shareMs(TRUSTED_SHARE);
     clearTimeout(this.#expiry);
     this.#expiry = setTimeout(

@@ -5,7 +5,7 @@ import { OutriggerError, Rejected } from "./errors.js";
 import { parseJson, stringifyJson } from "./json.js";
 import { RECEIPT_PREFIX } from "./keys.js";
 import { retryConflicts } from "./retry.js";
-import type { Operation } from "./store.js";
+import { type Operation, SKIP_OUTBOX } from "./store.js";
 import { Attempt, type Scope, type Work } from "./transaction.js";
 
 interface Receipt {
@@ -38,7 +38,7 @@ async function decide(scope: Scope, id: string, work: Work<unknown>): Promise<De
     // The first caller gets the result in the same form as a duplicate does.
     return { receipt: { result: parseJson(stringifyJson(result)) }, operations };
   } catch (error) {
-    if (!(error instanceof Rejected)) throw error;
+    if (!(error instanceof Rejected && error.isFinal)) throw error;
     // A refusal is committed too, so that no other attempt can succeed after it was given.
     return {
       receipt: { rejected: { status: error.status, message: error.message } },
@@ -54,7 +54,7 @@ async function commit(
 ): Promise<Receipt> {
   if (!operations) return receipt;
   // The runtime lets it expire with its inbox id.
-  const request = { key: RECEIPT_PREFIX + id, value: receipt };
+  const request = { key: RECEIPT_PREFIX + id, value: receipt, metadata: SKIP_OUTBOX };
   if (await scope.store.commit([...operations, { operation: "upsert", request }], id))
     return receipt;
   const first = await storedReceipt(scope, id);

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { Conflict, OutriggerError, SagaFailed } from "./errors.js";
+import { checkNotEmpty, Conflict, OutriggerError, SagaFailed } from "./errors.js";
 import * as api from "./generated.js";
 import { parseJson } from "./json.js";
 import { MS_PER_SECOND } from "./time.js";
@@ -9,6 +9,7 @@ const WORKFLOW_COMPONENT = "dapr";
 const DEFAULT_WAIT_SECONDS = 60;
 const FIRST_POLL_MS = 10;
 const MAX_POLL_MS = 500;
+const TEST_HINT = "on a test runtime, start it and call finish to move the clock";
 
 export interface StartOptions {
   /** By default a new id. Give one, so that a retry starts no second instance. */
@@ -38,6 +39,7 @@ export class Sagas {
 
   /** Starts an instance and returns its id. Starting an id again changes nothing, not even the input. */
   async start(name: string, { id, input }: StartOptions = {}): Promise<string> {
+    checkNotEmpty(id, "the id");
     try {
       const request = { query: { instanceID: id }, body: input };
       return (await this.transport.json<api.SagaInstance>(api.startSaga(name), request)).instanceID;
@@ -67,7 +69,9 @@ export class Sagas {
         throw new SagaFailed(id, reason ?? status.toLowerCase());
       const leftMs = deadline - performance.now();
       if (leftMs <= 0)
-        throw new OutriggerError(`the saga ${id} is still ${status} after ${waitSeconds} s`);
+        throw new OutriggerError(
+          `the saga ${id} is still ${status} after ${waitSeconds} s (${TEST_HINT})`,
+        );
       await sleep(Math.min(pauseMs, leftMs));
     }
   }

@@ -1,4 +1,4 @@
-import { OutriggerError } from "./errors.js";
+import { checkNotEmpty, OutriggerError } from "./errors.js";
 import * as api from "./generated.js";
 import { parseJson } from "./json.js";
 import { isHidden } from "./keys.js";
@@ -55,12 +55,14 @@ export class State {
   /** Saves a value. Throws `Conflict` if `etag` or `createOnly` does not hold. */
   async put(key: string, value: unknown, options: PutOptions = {}): Promise<void> {
     const { etag, createOnly } = options;
+    checkNotEmpty(etag, "the etag");
     if (createOnly && etag !== undefined) throw new TypeError("give either etag or createOnly");
     await this.#save({ key, value, etag, options: createOnly ? FIRST_WRITE : undefined }, options);
   }
 
   /** Deletes a key. Throws `Conflict` if `etag` is not the key's. */
   async delete(key: string, { etag }: { etag?: string } = {}): Promise<void> {
+    checkNotEmpty(etag, "the etag");
     await this.store.write(api.deleteState(this.store.name, key), {
       query: asQuery(this.store.metadata()),
       headers: { "if-match": etag },

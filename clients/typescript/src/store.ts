@@ -7,6 +7,7 @@ import { asQuery, type Fields, type Route, strings } from "./route.js";
 import { NO_CONTENT, type Reply, type RequestOptions, type Transport } from "./transport.js";
 
 export const FIRST_WRITE = { concurrency: "first-write" };
+export const SKIP_OUTBOX = { "outbox.skip": "true" };
 
 export type Operation = NonNullable<api.ExecuteStateTransactionBody["operations"]>[number];
 
@@ -25,22 +26,22 @@ export class Store {
   constructor(
     readonly transport: Transport,
     readonly name: string,
-    private readonly onPending?: OnPending,
+    private readonly options: { onPending?: OnPending; skipOutbox?: boolean },
     private readonly fence?: Fence,
   ) {}
 
   fencedBy(fence: Fence): Store {
-    return new Store(this.transport, this.name, this.onPending, fence);
+    return new Store(this.transport, this.name, this.options, fence);
   }
 
   /** The metadata for semantic locks: a saga's step is not held up by that saga's own marks. */
   metadata(): Fields {
-    return { onPending: this.onPending, sagaId: served.getStore()?.sagaId };
+    return { onPending: this.options.onPending, sagaId: served.getStore()?.sagaId };
   }
 
-  /** A strong read bypasses caches, which a read that decides about a write must do. */
+  /** A strong read bypasses caches, as one must that decides about a write or is under a lock. */
   async read(key: string, consistency?: "strong"): Promise<Stored | undefined> {
-    const query = { consistency, ...asQuery(this.metadata()) };
+    const query = { consistency: this.fence ? "strong" : consistency, ...asQuery(this.metadata()) };
     const reply = await this.transport.send(api.getState(this.name, key), { query });
     return reply.status === NO_CONTENT ? undefined : { text: reply.text, etag: reply.headers.etag };
   }
@@ -58,7 +59,11 @@ export class Store {
   async commit(operations: Operation[], inboxId?: string): Promise<boolean> {
     const body: api.ExecuteStateTransactionBody = {
       operations,
-      metadata: strings({ ...this.metadata(), inboxId, "outbox.skip": true }),
+      metadata: strings({
+        ...this.metadata(),
+        inboxId,
+        ...(this.options.skipOutbox ? SKIP_OUTBOX : {}),
+      }),
     };
     const reply = await this.write(api.executeStateTransaction(this.name), { body });
     return !("outrigger-already-done" in reply.headers);

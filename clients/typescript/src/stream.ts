@@ -1,11 +1,11 @@
 import { sha256 } from "./digest.js";
-import { OutriggerError } from "./errors.js";
+import { checkNotEmpty, OutriggerError } from "./errors.js";
 import type { CloudEvent } from "./events.js";
 import * as api from "./generated.js";
 import { retryConflicts } from "./retry.js";
 import type { Transport } from "./transport.js";
 
-const DEFAULT_PROJECTION_WAIT_SECONDS = 5;
+const DEFAULT_PROJECTION_WAIT_SECONDS = 10;
 
 /** An event to append. */
 export interface NewEvent<T = unknown> {
@@ -70,9 +70,9 @@ export class Stream<T = unknown> {
     return { version: Number(version), position };
   }
 
-  /** Folds all events into a state. */
-  async load<S>(initial: S, fold: Fold<S, T>): Promise<{ state: S; version: number }> {
-    let loaded = { state: initial, version: 0 };
+  /** Folds all events into the new state that `initial` makes, which `fold` may change in place. */
+  async load<S>(initial: () => S, fold: Fold<S, T>): Promise<{ state: S; version: number }> {
+    let loaded = { state: initial(), version: 0 };
     for await (const event of this.read())
       loaded = { state: fold(loaded.state, event), version: event.version };
     return loaded;
@@ -85,16 +85,17 @@ export class Stream<T = unknown> {
    * With `id`, events are appended once however often the update is repeated. A decision for no
    * events leaves no record, so a retry decides anew.
    */
-  update<S>(
-    initial: S,
+  async update<S>(
+    initial: () => S,
     fold: Fold<S, T>,
     decide: (state: S) => Omit<NewEvent<T>, "id">[] | Promise<Omit<NewEvent<T>, "id">[]>,
     { id }: { id?: string } = {},
   ): Promise<Appended | undefined> {
+    checkNotEmpty(id, "the id");
     const eventId = (index: number) => (id ? sha256(`${id}\n${index}`) : undefined);
     const firstId = eventId(0);
-    // A retry goes on from here, so a fold that changes `initial` in place sees no event twice.
-    let state = initial;
+    // A retry goes on from here, and reads only the new events.
+    let state = initial();
     let version = 0;
     return retryConflicts(
       async () => {
@@ -112,7 +113,7 @@ export class Stream<T = unknown> {
 
   /**
    * Returns when a projection has handled an append. `group` is usually the id of its app. After
-   * `waitSeconds` (5, at most 60), it throws an error with the code `ERR_PROJECTION_BEHIND`.
+   * `waitSeconds` (10, at most 60), it throws an error with the code `ERR_PROJECTION_BEHIND`.
    */
   async waitForProjection(
     group: string,

@@ -11,7 +11,8 @@ import { type Operation, type Store, type Stored, unchanged } from "./store.js";
  * Writes and events that are committed together when your function returns.
  *
  * If a key that was read and then written has changed meanwhile, the function runs again. A key
- * that is only read is not checked: put its value back if the commit must depend on it.
+ * that is only read is not checked: put it back, with its lifetime, if the commit depends on it.
+ * After a failed read nothing is committed, even if the function catches the error.
  */
 export interface Transaction {
   /** The value as this transaction sees it, or `undefined` if the key is absent. */
@@ -92,6 +93,8 @@ export class Attempt implements Transaction {
       result = await work(this);
     } finally {
       this.#hasEnded = true;
+      // This throws if a read has failed: neither a write nor a refusal may rest on an unknown value.
+      await Promise.all(this.#reads.values());
     }
     const changes = await Promise.all([...this.#writes.keys()].map((key) => this.#change(key)));
     return { result, operations: [...changes, ...this.#events] };

@@ -89,6 +89,8 @@ export class Transport {
     const limitMs = Math.floor(Math.min(ownLimitMs, timeLeftMs(), MAX_TIMER_MS));
     if (limitMs <= 0)
       throw new OutriggerError(`${method} ${path} was not sent: the deadline has passed`);
+    // The headers override the runtime's own timeouts, which a mere default must not do.
+    const hasDeadline = options.timeoutSeconds !== undefined || Number.isFinite(timeLeftMs());
     const body = options.body === undefined ? undefined : stringifyJson(options.body);
     const request = http.request(this.#url, {
       method,
@@ -99,8 +101,8 @@ export class Transport {
         ...served.getStore()?.trace,
         [TOKEN_HEADER]: this.#token,
         // A callee reads the first header, and the runtime's own routes read the second.
-        [TIMEOUT_HEADER]: limitMs,
-        "x-request-timeout": limitMs / MS_PER_SECOND,
+        [TIMEOUT_HEADER]: hasDeadline ? limitMs : undefined,
+        "x-request-timeout": hasDeadline ? limitMs / MS_PER_SECOND : undefined,
         "content-type": body && "application/json",
         "content-length": body && Buffer.byteLength(body),
         ...options.headers,
@@ -137,7 +139,12 @@ export function describe({ status, text }: Reply): {
   code?: string;
   message: string;
 } {
-  const { errorCode, message } = (jsonOrText(text) ?? {}) as Record<string, unknown>;
+  // FastAPI calls the message `detail`.
+  const {
+    errorCode,
+    detail,
+    message = detail,
+  } = (jsonOrText(text) ?? {}) as Record<string, unknown>;
   return {
     status,
     code: typeof errorCode === "string" ? errorCode : undefined,

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { test } from "node:test";
-import { Rejected } from "outrigger-client";
+import { Client, Rejected, type StreamEvent } from "outrigger-client";
 import { withRuntime } from "outrigger-client/testing";
 
 test("import and require give the same classes", () => {
@@ -53,5 +53,67 @@ test(
       assert.equal(await client.state.get("balance/a"), 5);
     },
     { runFile: "test/dapr.yaml" },
+  ),
+);
+
+test(
+  "an empty id, key or etag is refused",
+  withRuntime(
+    async ({ client }) => {
+      const empty = /must not be empty/;
+      await assert.rejects(client.counters.add("n", 1, { id: "" }), empty);
+      await assert.rejects(client.call("bank", "/", 1, { idempotencyKey: "" }), empty);
+      await assert.rejects(client.sagas.start("approval", { id: "" }), empty);
+      await assert.rejects(client.state.put("key", 1, { etag: "" }), empty);
+      await assert.rejects(client.state.delete("key", { etag: "" }), empty);
+      const stream = client.stream("ledger", "a");
+      await assert.rejects(
+        stream.update(
+          () => 0,
+          (sum) => sum,
+          () => [],
+          { id: "" },
+        ),
+        empty,
+      );
+      await assert.rejects(stream.append([{ type: "booked", data: 1, id: "" }]), { status: 400 });
+    },
+    { resources: "test/resources.yaml" },
+  ),
+);
+
+test(
+  "a fold may change its state in place",
+  withRuntime(
+    async ({ client }) => {
+      const stream = client.stream<number>("ledger", "a");
+      const initial = (): number[] => [];
+      const fold = (seen: number[], event: StreamEvent<number>) => {
+        seen.push(event.data);
+        return seen;
+      };
+      for (let round = 0; round < 3; round++)
+        await stream.update(initial, fold, (seen) => [{ type: "counted", data: seen.length }]);
+      assert.deepEqual((await stream.load(initial, fold)).state, [0, 1, 2]);
+    },
+    { resources: "test/resources.yaml" },
+  ),
+);
+
+test(
+  "writes can skip the outbox",
+  withRuntime(
+    async (runtime) => {
+      const client = new Client({ endpoint: `127.0.0.1:${runtime.ports.port}`, skipOutbox: true });
+      await client.with({ store: "announced" }).once("1", (tx) => {
+        tx.put("key", 1);
+        tx.publish("outbox", 2);
+      });
+      assert.deepEqual(
+        (await runtime.events("outbox")).map(({ data }) => data),
+        [2],
+      );
+    },
+    { resources: "test/resources.yaml" },
   ),
 );

@@ -38,9 +38,9 @@ test(
   }),
 );
 
-test(
-  "a rejected event is dropped",
+test("a rejected event is dropped, and the log says why", (t) =>
   withRuntime(async ({ client }) => {
+    const warn = t.mock.method(console, "warn", () => undefined);
     const service = new Service(express(), { client });
     service.subscribe("a/:b", () => Promise.reject(new Rejected("no")));
     await serving(service, async (url) => {
@@ -50,8 +50,8 @@ test(
       const response = await post(url + route, '{"id":"1","source":"till"}');
       assert.deepEqual(await response.json(), { status: "DROP" });
     });
-  }),
-);
+    assert.deepEqual(warn.mock.calls[0]?.arguments.slice(1), ["1", "a/:b", "no"]);
+  })());
 
 test("a body that express.json has rounded reaches no handler", async () => {
   const errors: unknown[] = [];

@@ -58,10 +58,13 @@ test(
   withRuntime(
     async (runtime) => {
       const { sagas } = runtime.client;
-      await assert.rejects(sagas.run("approval", { id: "a-1", waitSeconds: 0 }), /is still/);
+      await assert.rejects(
+        sagas.run("approval", { id: "a-1", waitSeconds: 0 }),
+        /is still.*call finish/,
+      );
       await assert.rejects(runtime.finish(), /has not ended.*a-1/s);
       await sagas.cancel("a-1");
-      await runtime.finish();
+      await runtime.finish({ timeoutSeconds: 90.5 });
       await assert.rejects(sagas.wait("a-1"), { name: "SagaFailed", reason: /cancelled/ });
     },
     { resources: "test/resources.yaml" },

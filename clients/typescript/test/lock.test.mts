@@ -49,3 +49,20 @@ test(
     assert.equal(await client.lock("nightly", () => "free", { waitSeconds: 0 }), "free");
   }),
 );
+
+test("a holder outlasts one renewal that hangs, and its reads are strong", async (t) => {
+  let renewals = 0;
+  const server = createServer(({ url }, response) => {
+    if (url?.endsWith("/renew") && ++renewals === 1) return;
+    response.end(JSON.stringify({ success: true, status: 0, url }));
+  }).listen(0, "127.0.0.1");
+  t.after(() => server.close());
+  await once(server, "listening");
+  const client = new Client({ endpoint: `127.0.0.1:${(server.address() as AddressInfo).port}` });
+  const block = async ({ signal, state }: Lock) => {
+    await sleep(6000, undefined, { signal });
+    return state.get<{ url: string }>("key");
+  };
+  const read = await client.lock("nightly", block, { ttlSeconds: 6 });
+  assert.match(read?.url ?? "", /consistency=strong/);
+});

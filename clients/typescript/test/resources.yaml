@@ -19,3 +19,13 @@ scopes: [app]
 spec:
   steps:
     - {name: approve, wait: {signal: approved}}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: announced}
+spec:
+  type: state.outrigger
+  version: v1
+  metadata:
+    - {name: outboxPublishPubsub, value: pubsub}
+    - {name: outboxPublishTopic, value: outbox}

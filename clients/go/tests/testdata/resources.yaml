@@ -28,3 +28,13 @@ spec:
       locks: {store: statestore, keys: [stock]}
       call: {app: shop, path: /reserve}
   output: ${steps.reserve}
+---
+apiVersion: dapr.io/v1alpha1
+kind: Component
+metadata: {name: announced}
+spec:
+  type: state.outrigger
+  version: v1
+  metadata:
+    - {name: outboxPublishPubsub, value: pubsub}
+    - {name: outboxPublishTopic, value: outbox}

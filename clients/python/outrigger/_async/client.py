@@ -33,6 +33,7 @@ class AsyncClient(AsyncScope):
         store, pubsub, lock_store: The components to use unless an operation names another.
         timeout: The limit of one request. Every duration is a `timedelta` or a number of seconds.
         on_pending: What a request does if a saga has a semantic lock on its key.
+        skip_outbox: A store's outbox gets only the events of `tx.publish`, and none for `tx.put`.
     """
 
     def __init__(
@@ -45,11 +46,12 @@ class AsyncClient(AsyncScope):
         lock_store: str = "lockstore",
         timeout: Duration = 60,
         on_pending: OnPending = "proceed",
+        skip_outbox: bool = False,
     ) -> None:
         self._api = AsyncApi(endpoint, token, seconds(timeout))
         self._lock_store = lock_store
         self.sagas = AsyncSagas(self._api)
-        super().__init__(AsyncStore(self._api, store, pubsub, on_pending))
+        super().__init__(AsyncStore(self._api, store, pubsub, on_pending, skip_outbox))
 
     async def publish(
         self,

@@ -7,11 +7,11 @@ from outrigger import _ids, _wire
 from outrigger._async.store import AsyncStore
 from outrigger._async.transactions import AsyncTransaction, transact
 from outrigger._models import Event, StreamEvent
+from outrigger._values import encode
 from outrigger._writes import required
 
 INBOX_PREFIX = "inbox:"
-# A rebuild deletes the marks of projections, and no others.
-PROJECTION_PREFIX = "projection:"
+GENERATION_PREFIX = "outrigger-generation:"
 
 
 class AsyncDeliveries:
@@ -27,7 +27,7 @@ class AsyncDeliveries:
     ) -> None:
         id = await self._identify(event)
         if isinstance(event, StreamEvent):
-            id = PROJECTION_PREFIX + id
+            id = _ids.derive(id, await self._generation())
         # A rejection leaves no record, so that a redriven dead letter is handled anew.
         if not await self._store.read(INBOX_PREFIX + id):
             await transact(self._store, id, work)
@@ -39,3 +39,8 @@ class AsyncDeliveries:
         origin = [event.attributes.get(name) or "" for name in ("source", "subject")]
         id = required(event.id, "the id of an event")
         return _ids.combine(self._app_id, *self._topic, *origin, id)
+
+    async def _generation(self) -> str:
+        """An operator changes this before a rebuild, so that no event passes for a duplicate."""
+        found = await self._store.read(GENERATION_PREFIX + "/".join([*self._topic, self._app_id]))
+        return encode(found.value).decode() if found else ""

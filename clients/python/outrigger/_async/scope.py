@@ -43,7 +43,8 @@ class AsyncScope:
     ) -> T:
         """Like `transaction`, but all calls with this `id` within a week commit once.
 
-        Each gets the first result, as plain JSON or as `kind`, or the first `Rejected`.
+        Each gets the first result, as plain JSON or as `kind`, or the first final `Rejected`.
         `work` may still run several times, so give its calls the idempotency key `tx.key(...)`.
         """
-        return convert(await transact_once(self._store, id, work), kind)
+        result, _ = await transact_once(self._store, id, work)
+        return convert(result, kind)

@@ -5,6 +5,7 @@ from http import HTTPStatus
 from typing import Any
 
 from outrigger import _receipts, _wire, _writes
+from outrigger._async.deliveries import GENERATION_PREFIX
 from outrigger._async.retries import AsyncRetries
 from outrigger._async.store import AsyncStore
 from outrigger._errors import Conflict, OutriggerError
@@ -13,6 +14,7 @@ from outrigger._time import Duration
 from outrigger._values import T, convert
 
 PAGE_SIZE = 200
+HIDDEN_PREFIXES = (_receipts.PREFIX, GENERATION_PREFIX)
 
 
 class AsyncState:
@@ -130,7 +132,7 @@ class AsyncState:
 
 
 def _visible(items: list[_wire.BulkStateItem]) -> Iterable[_wire.BulkStateItem]:
-    return (item for item in items if not item["key"].startswith(_receipts.PREFIX))
+    return (item for item in items if not item["key"].startswith(HIDDEN_PREFIXES))
 
 
 def _entry(item: _wire.BulkStateItem, kind: type[T] | None) -> Entry[T]:

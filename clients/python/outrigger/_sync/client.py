@@ -34,6 +34,7 @@ class Client(Scope):
         store, pubsub, lock_store: The components to use unless an operation names another.
         timeout: The limit of one request. Every duration is a `timedelta` or a number of seconds.
         on_pending: What a request does if a saga has a semantic lock on its key.
+        skip_outbox: A store's outbox gets only the events of `tx.publish`, and none for `tx.put`.
     """
 
     def __init__(
@@ -46,11 +47,12 @@ class Client(Scope):
         lock_store: str = "lockstore",
         timeout: Duration = 60,
         on_pending: OnPending = "proceed",
+        skip_outbox: bool = False,
     ) -> None:
         self._api = Api(endpoint, token, seconds(timeout))
         self._lock_store = lock_store
         self.sagas = Sagas(self._api)
-        super().__init__(Store(self._api, store, pubsub, on_pending))
+        super().__init__(Store(self._api, store, pubsub, on_pending, skip_outbox))
 
     def publish(
         self,

@@ -8,11 +8,11 @@ from outrigger import _ids, _wire
 from outrigger._sync.store import Store
 from outrigger._sync.transactions import Transaction, transact
 from outrigger._models import Event, StreamEvent
+from outrigger._values import encode
 from outrigger._writes import required
 
 INBOX_PREFIX = "inbox:"
-# A rebuild deletes the marks of projections, and no others.
-PROJECTION_PREFIX = "projection:"
+GENERATION_PREFIX = "outrigger-generation:"
 
 
 class Deliveries:
@@ -28,7 +28,7 @@ class Deliveries:
     ) -> None:
         id = self._identify(event)
         if isinstance(event, StreamEvent):
-            id = PROJECTION_PREFIX + id
+            id = _ids.derive(id, self._generation())
         # A rejection leaves no record, so that a redriven dead letter is handled anew.
         if not self._store.read(INBOX_PREFIX + id):
             transact(self._store, id, work)
@@ -40,3 +40,8 @@ class Deliveries:
         origin = [event.attributes.get(name) or "" for name in ("source", "subject")]
         id = required(event.id, "the id of an event")
         return _ids.combine(self._app_id, *self._topic, *origin, id)
+
+    def _generation(self) -> str:
+        """An operator changes this before a rebuild, so that no event passes for a duplicate."""
+        found = self._store.read(GENERATION_PREFIX + "/".join([*self._topic, self._app_id]))
+        return encode(found.value).decode() if found else ""

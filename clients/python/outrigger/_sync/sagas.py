@@ -17,6 +17,7 @@ from outrigger._writes import required
 # An instance of a saga is a workflow of this component.
 WORKFLOWS = "dapr"
 WAIT_SECONDS = 60
+TEST_HINT = "on a test runtime, start it and call finish to move the clock"
 
 
 class Sagas:
@@ -53,7 +54,7 @@ class Sagas:
             if saga.status in ("FAILED", "TERMINATED"):
                 raise SagaFailed(saga.reason or f"the saga {id!r} is {saga.status}")
             if (left := deadline - time.monotonic()) <= 0:
-                raise TimedOut(f"the saga {id!r} is still {saga.status}")
+                raise TimedOut(f"the saga {id!r} is still {saga.status} ({TEST_HINT})")
             sleep(min(next(backoff), left))
         return convert(saga.output, kind)
 

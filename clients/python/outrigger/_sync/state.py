@@ -6,6 +6,7 @@ from http import HTTPStatus
 from typing import Any
 
 from outrigger import _receipts, _wire, _writes
+from outrigger._sync.deliveries import GENERATION_PREFIX
 from outrigger._sync.retries import Retries
 from outrigger._sync.store import Store
 from outrigger._errors import Conflict, OutriggerError
@@ -14,6 +15,7 @@ from outrigger._time import Duration
 from outrigger._values import T, convert
 
 PAGE_SIZE = 200
+HIDDEN_PREFIXES = (_receipts.PREFIX, GENERATION_PREFIX)
 
 
 class State:
@@ -131,7 +133,7 @@ class State:
 
 
 def _visible(items: list[_wire.BulkStateItem]) -> Iterable[_wire.BulkStateItem]:
-    return (item for item in items if not item["key"].startswith(_receipts.PREFIX))
+    return (item for item in items if not item["key"].startswith(HIDDEN_PREFIXES))
 
 
 def _entry(item: _wire.BulkStateItem, kind: type[T] | None) -> Entry[T]:

@@ -22,6 +22,7 @@ class Store:
     name: str
     pubsub: str
     on_pending: OnPending
+    skip_outbox: bool
     fence: Callable[[], str] | None = None
     """Under a lock: gives the header `If-Fence`, or raises `LockLost`."""
 

@@ -15,12 +15,15 @@ from outrigger._values import T, convert, snapshot
 
 Operation = _wire.ExecuteStateTransactionOperationsItem
 
+SKIP_OUTBOX = "outbox.skip"
+
 
 class Transaction:
     """Collects writes and events, which are committed together when its function returns.
 
     A key that is read and then written is guarded: if someone else changes it meanwhile, the
-    function runs again. A key that is only read is not guarded; write it back if it has to be.
+    function runs again. A key that is only read is not guarded; write it back, with its `ttl`, if
+    it has to be. After a failed read nothing is committed, even if the function catches the error.
     """
 
     def __init__(self, store: Store, id: str | None) -> None:
@@ -30,13 +33,14 @@ class Transaction:
         self._writes: dict[str, Operation] = {}
         self._events: list[Operation] = []
         self._is_open = True
+        self._read_failure: Exception | None = None
 
     def get(self, key: str, kind: type[T] | None = None) -> T | None:
         """The value of `key` after the transaction's own writes, or `None` if it is absent."""
         self._check_open()
         if key not in self._writes and key not in self._reads:
             # Of concurrent reads, all must return the value whose etag is the guard.
-            self._reads.setdefault(key, self._store.read(key))
+            self._reads.setdefault(key, self._read(key))
         if write := self._writes.get(key):
             item = write["request"]
             return convert(snapshot(item["value"]), kind) if "value" in item else None
@@ -75,6 +79,22 @@ class Transaction:
             raise RuntimeError("tx.key needs a transaction with an id: use once")
         return _ids.derive(self._id, name)
 
+    def _read(self, key: str) -> Entry[Any] | None:
+        try:
+            return self._store.read(key)
+        except Exception as error:
+            self._read_failure = error
+            raise
+        except BaseException:
+            # The function may go on after this too, if it has put its own timeout around the read.
+            self._read_failure = OutriggerError(f"the read of {key!r} was cancelled")
+            raise
+
+    def _check_reads(self) -> None:
+        """Neither a write nor a refusal may rest on a value that is unknown."""
+        if self._read_failure:
+            raise self._read_failure
+
     def _check_open(self) -> None:
         if not self._is_open:
             raise RuntimeError("the transaction has ended: use it only inside its function")
@@ -83,6 +103,11 @@ class Transaction:
         self._writes.clear()
         self._events.clear()
 
+    def _put_receipt(self, key: str, receipt: _receipts.Receipt) -> None:
+        item = _writes.item(key, receipt)
+        item["metadata"] = {SKIP_OUTBOX: "true"}
+        self._writes[key] = {"operation": "upsert", "request": item}
+
     def _commit(self) -> bool:
         """Returns false if another attempt with the same id has committed instead."""
         for key, found in self._reads.items():
@@ -90,9 +115,10 @@ class Transaction:
                 self._writes[key]["request"] |= _writes.guard(found.etag if found else None)
         body: _wire.ExecuteStateTransactionBody = {
             "operations": [*self._writes.values(), *self._events],
-            # A store with an outbox would otherwise publish every write, and the receipt.
-            "metadata": {"outbox.skip": "true", **self._store.metadata()},
+            "metadata": self._store.metadata(),
         }
+        if self._store.skip_outbox:
+            body["metadata"][SKIP_OUTBOX] = "true"
         if self._id is not None:
             body["metadata"]["inboxId"] = self._id
         elif not body["operations"]:
@@ -110,8 +136,12 @@ def transact(
         tx = Transaction(store, id)
         try:
             result = work(tx)
+        except Rejected:
+            tx._check_reads()
+            raise
         finally:
             tx._is_open = False
+        tx._check_reads()
         if inspect.isawaitable(result):
             raise TypeError("the function of a transaction returned a coroutine that has not run")
         try:
@@ -122,25 +152,30 @@ def transact(
 
 def transact_once(
     store: Store, id: str, work: Callable[[Transaction], object]
-) -> Any:
-    """Commits `work` with a receipt. Every attempt ends with the outcome in the one receipt."""
+) -> tuple[Any, bool]:
+    """Commits `work` with a receipt. Every attempt ends with the outcome in the one receipt.
+
+    Returns the result, and whether it was this call that committed.
+    """
     key = _receipts.PREFIX + _writes.required(id, "the id")
 
     def with_receipt(tx: Transaction) -> _receipts.Receipt:
         try:
             receipt = _receipts.of_result(work(tx))
         except Rejected as refusal:
+            if not refusal.is_final:
+                raise
             # A refusal is committed too, so that no other attempt can succeed after it.
             tx._discard()
             receipt = _receipts.of_refusal(refusal)
-        tx.put(key, receipt)
+        tx._put_receipt(key, receipt)
         return receipt
 
     if first := store.read(key):
-        return _receipts.outcome(first.value)
+        return _receipts.outcome(first.value), False
     receipt, is_committed = transact(store, id, with_receipt)
     if is_committed:
-        return _receipts.outcome(receipt)
+        return _receipts.outcome(receipt), True
     if first := store.read(key):
-        return _receipts.outcome(first.value)
+        return _receipts.outcome(first.value), False
     raise OutriggerError(f"{id!r} was already done, but its outcome is unknown: {key!r} is missing")

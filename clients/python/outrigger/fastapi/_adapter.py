@@ -47,7 +47,8 @@ class Outrigger:
         """Makes a handler with a parameter `tx` commit once for each `Idempotency-Key`.
 
         Put it below `@app.post`. The handler may run several times. A duplicate gets the first
-        return value, so return data and not a `Response`, and set no headers.
+        return value, so return data and not a `Response`. Background tasks, headers and cookies
+        count only for the attempt that commits, and are not in its receipt.
         """
         return once_endpoint(handler, self.client, self.async_client)
 
@@ -56,8 +57,8 @@ class Outrigger:
     ) -> Callable[[H], H]:
         """Makes `handler(data, tx)` or `handler(data, tx, event)` commit once for each event.
 
-        `data` has the type of its annotation. `Rejected` drops the event; after any other error,
-        the event is delivered again.
+        `data` has the type of its annotation. A final `Rejected` drops the event; after any other
+        error, the event is delivered again.
         """
 
         def register(handler: H) -> H:
@@ -82,7 +83,8 @@ class Outrigger:
         """Makes `handler(event, tx)` commit once for each `StreamEvent` of a topic.
 
         Any error halts the event's stream until a retry succeeds, so ignore unknown event types.
-        Before a rebuild, delete the view and the keys with the prefix `inbox:projection:`.
+        Before a rebuild, delete the view, and give the key
+        `outrigger-generation:PUBSUB/TOPIC/APP` a value that it has never had.
         """
 
         def register(handler: H) -> H:
@@ -112,8 +114,8 @@ class Outrigger:
         self, pubsub: str | None, topic: str, kind: type[Event], call: Handler, is_async: bool
     ) -> dict[str, str]:
         pubsub = pubsub or self.client._store.pubsub
-        # Hashed, since a topic may have characters that mean something in a route.
-        route = f"/outrigger/events/{combine(pubsub, topic)}"
+        # No gateway serves /dapr. The hash keeps a topic's characters out of the route's syntax.
+        route = f"/dapr/events/{combine(pubsub, topic)}"
         if any(it["route"] == route for it in self._subscriptions):
             raise ValueError(f"the topic {topic!r} already has a handler")
         deliveries = Deliveries(self.client._store, pubsub, topic)
@@ -126,10 +128,10 @@ class Outrigger:
                     await async_deliveries.apply(event, lambda tx: call(event, tx))
                 else:
                     await run_in_threadpool(deliveries.apply, event, lambda tx: call(event, tx))
-            except Rejected as refusal:
-                log.warning("an event of %r was rejected: %s", topic, refusal)
-                return JSONResponse({"status": "DROP"})
             except Exception as error:
+                if isinstance(error, Rejected) and error.is_final:
+                    log.warning("an event of %r was rejected: %s", topic, error)
+                    return JSONResponse({"status": "DROP"})
                 # The app's own error handlers might respond with 404, which drops the event.
                 log.exception("an event of %r failed, and will be delivered again", topic)
                 return JSONResponse({"status": "RETRY", "detail": repr(error)}, 500)

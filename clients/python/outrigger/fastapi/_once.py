@@ -13,8 +13,12 @@ from pydantic import BaseModel
 from starlette.exceptions import HTTPException
 
 from outrigger import AsyncClient, AsyncTransaction, Client, Rejected, Transaction
+from outrigger._async import transactions as async_transactions
 from outrigger._context import served
+from outrigger._errors import TEMPORARY_STATUSES
+from outrigger._sync import transactions
 from outrigger._values import encode
+from outrigger.fastapi._effects import Effects, effects_of_request
 
 Handler = Callable[..., Any]
 
@@ -22,8 +26,7 @@ MISSING_ID = (
     "This request must have its effect once. Send it through the runtime with the header "
     "Idempotency-Key, and switch idempotency keys on for this app."
 )
-# The runtime does not store these either, since a retry with the same key may succeed.
-TEMPORARY_STATUSES = {401, 403, 408, 425, 429, 431}
+EFFECTS_PARAMETER = "_outrigger_effects"
 
 
 def once_endpoint(handler: Handler, client: Client, async_client: AsyncClient) -> Handler:
@@ -42,19 +45,36 @@ def once_endpoint(handler: Handler, client: Client, async_client: AsyncClient) -
         return handler(**(arguments | copies | {tx_name: tx}))
 
     def sync_endpoint(**arguments: Any) -> Any:
+        effects: Effects = arguments.pop(EFFECTS_PARAMETER)
+
         def attempt(tx: Transaction) -> Any:
+            effects.discard()
             with _recording_refusals():
                 return call(tx, arguments)
 
-        return client.once(_inbox_id(), attempt)
+        result, is_committed = transactions.transact_once(client._store, _inbox_id(), attempt)
+        if not is_committed:
+            effects.discard()
+        return result
 
     async def async_endpoint(**arguments: Any) -> Any:
+        effects: Effects = arguments.pop(EFFECTS_PARAMETER)
+
         async def attempt(tx: AsyncTransaction) -> Any:
+            effects.discard()
             with _recording_refusals():
                 return await call(tx, arguments)
 
-        return await async_client.once(_inbox_id(), attempt)
+        store = async_client._store
+        result, is_committed = await async_transactions.transact_once(store, _inbox_id(), attempt)
+        if not is_committed:
+            effects.discard()
+        return result
 
+    # This dependency is the last, so what the others have added is never discarded.
+    parameters[EFFECTS_PARAMETER] = inspect.Parameter(
+        EFFECTS_PARAMETER, inspect.Parameter.KEYWORD_ONLY, default=Depends(effects_of_request)
+    )
     endpoint = wraps(handler)(async_endpoint if is_async else sync_endpoint)
     # FastAPI must not take the transaction for a part of the request.
     vars(endpoint)["__signature__"] = signature.replace(parameters=list(parameters.values()))

@@ -9,13 +9,17 @@ from typing import Any, Literal
 
 from outrigger import Client, Event, OutriggerError
 from outrigger._http import Route, runtime_address
-from outrigger._time import Duration, with_unit
+from outrigger._time import Duration, seconds, with_unit
 from outrigger._values import convert
 from outrigger.testing._process import Process
 
 ROUTES = "/v1.0-alpha1/test/"
 # The name of the app as which a test without a run file acts.
 DEFAULT_APP = "app"
+# `advance` and `finish` may take ten timeouts. With one more, the runtime reports first what hangs.
+TIMEOUTS_PER_WAIT = 11
+# Also enough for the runtime's default timeout.
+MIN_WAIT_SECONDS = 600
 
 Fault = Literal[
     "lose-response", "outage", "fail", "kill-after", "delay", "duplicate", "late", "kill-before"
@@ -52,7 +56,8 @@ class Stub:
 class Runtime:
     """A test runtime. `client` acts as its first app, and `endpoint` is that client's URL.
 
-    In filters, `*` matches any part of a value. Durations may also be strings such as `30d`.
+    In filters, `*` matches any part of a value. Durations may also be strings such as `30d`,
+    except for `timeout`, which is how long one handler may hang (by default 30 seconds).
     """
 
     def __init__(self, endpoint: str | None, process: Process | None = None) -> None:
@@ -142,17 +147,30 @@ class Runtime:
         # A raw payload has no envelope.
         return [Event(event.get("envelope") or event) for event in events]
 
-    def settle(self, *, quiet: Duration | str = 0) -> None:
+    def settle(self, *, quiet: Duration | str = 0, timeout: Duration | None = None) -> None:
         """Waits until nothing is due or in flight, and nothing has happened for `quiet`."""
-        self._post("settle", quiet=_span(quiet))
+        self._wait("settle", timeout, quiet=_span(quiet))
 
-    def advance(self, by: Duration | str | None = None, *, to: datetime | None = None) -> None:
+    def advance(
+        self,
+        by: Duration | str | None = None,
+        *,
+        to: datetime | None = None,
+        timeout: Duration | None = None,
+    ) -> None:
         """Moves the clock, and does all work that becomes due on the way."""
-        self._post("advance", by=_span(by), to=to)
+        self._wait("advance", timeout, by=_span(by), to=to)
 
-    def finish(self, *, within: Duration | str | None = None, ignore: Sequence[str] = ()) -> None:
+    def finish(
+        self,
+        *,
+        within: Duration | str | None = None,
+        ignore: Sequence[str] = (),
+        timeout: Duration | None = None,
+    ) -> None:
         """Moves the clock until all work has ended. Fails if any is left `within` (90 days)."""
-        if unfinished := self._post("finish", within=_span(within), ignore=ignore)["unfinished"]:
+        result = self._wait("finish", timeout, within=_span(within), ignore=ignore)
+        if unfinished := result["unfinished"]:
             lines = [f"  {work['name']}: {work['detail']}" for work in unfinished]
             raise AssertionError("\n".join(["work has not ended:", *lines]))
 
@@ -194,9 +212,13 @@ class Runtime:
     def _get(self, route: str, **query: str) -> Any:
         return self.client._api.send(Route("GET", ROUTES + route), query=query).json()
 
-    def _post(self, route: str, **fields: object) -> Any:
+    def _wait(self, route: str, timeout: Duration | None, **fields: object) -> Any:
+        limit = max(MIN_WAIT_SECONDS, TIMEOUTS_PER_WAIT * seconds(timeout or 0))
+        return self._post(route, limit, timeout=_span(timeout), **fields)
+
+    def _post(self, route: str, limit: float | None = None, /, **fields: object) -> Any:
         body = {name: value for name, value in fields.items() if value is not None}
-        return self.client._api.send(Route("POST", ROUTES + route), body).json()
+        return self.client._api.send(Route("POST", ROUTES + route), body, timeout=limit).json()
 
 
 def _url(port: int) -> str:

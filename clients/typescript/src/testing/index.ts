@@ -11,9 +11,13 @@ class StartedRuntime extends TestRuntime {
   constructor(
     private readonly child: RuntimeProcess,
     ports: Ports,
-    token: string | undefined,
+    { env, timeoutSeconds }: RuntimeOptions,
   ) {
-    super(ports, { endpoint: `127.0.0.1:${ports.port}`, token });
+    super(
+      ports,
+      { endpoint: `127.0.0.1:${ports.port}`, token: env?.DAPR_API_TOKEN },
+      timeoutSeconds,
+    );
   }
 
   /** The latest lines of the runtime and its apps. */
@@ -61,7 +65,7 @@ export function withRuntime(
 export async function startRuntime(options: RuntimeOptions = {}): Promise<StartedRuntime> {
   const child = new RuntimeProcess(options);
   try {
-    return new StartedRuntime(child, await child.ready, options.env?.DAPR_API_TOKEN);
+    return new StartedRuntime(child, await child.ready, options);
   } catch (error) {
     await child.stop();
     throw error;

@@ -28,7 +28,8 @@ export interface Ports {
 }
 
 export interface SettleOptions {
-  timeout?: Duration;
+  /** How long one handler may hang. By default the runtime's `timeoutSeconds`. */
+  timeoutSeconds?: number;
   /** Also wait until no call or write has happened for this long. */
   quiet?: Duration;
 }

@@ -19,6 +19,8 @@ import type {
 
 /** A last resort. The runtime has its own limits, and its errors say what hangs. */
 const CONTROL_TIMEOUT_SECONDS = 600;
+/** `advance` and `finish` may take ten timeouts. With one more, the runtime reports first. */
+const TIMEOUTS_PER_WAIT = 11;
 
 /** The test routes are not in the OpenAPI document, since no production runtime serves them. */
 export function testRoute(method: string, name: string): Route {
@@ -34,6 +36,7 @@ export class TestRuntime {
   constructor(
     readonly ports: Ports,
     private readonly connection: ConnectionOptions,
+    private readonly timeoutSeconds?: number,
   ) {
     this.#transport = new Transport(connection);
     this.client = new Client({}, this.#transport);
@@ -74,21 +77,20 @@ export class TestRuntime {
 
   /** Returns when nothing is due or in flight. For retries that are due later, use `finish`. */
   async settle(options: SettleOptions = {}): Promise<void> {
-    await this.#control("POST", "settle", { body: options });
+    await this.#wait("settle", options);
   }
 
   /** Moves the runtime's clock by a duration or to a date, and does all work that becomes due. */
   async advance(time: Duration | Date, options: SettleOptions = {}): Promise<void> {
     const move = typeof time === "object" ? { to: time.toISOString() } : { by: time };
-    await this.#control("POST", "advance", { body: { ...options, ...move } });
+    await this.#wait("advance", { ...options, ...move });
   }
 
   /** Moves the clock until all sagas, events and jobs have ended. Throws if work is left. */
   async finish(options: FinishOptions = {}): Promise<void> {
-    const { unfinished } = await this.#control<{ unfinished: { name: string; detail: string }[] }>(
-      "POST",
+    const { unfinished } = await this.#wait<{ unfinished: { name: string; detail: string }[] }>(
       "finish",
-      { body: options },
+      options,
     );
     const lines = unfinished.map(({ name, detail }) => `\n  ${name}: ${detail}`);
     if (lines.length > 0) throw new OutriggerError(`work has not ended:${lines.join("")}`);
@@ -116,6 +118,17 @@ export class TestRuntime {
 
   async #pendingFaults(): Promise<unknown[]> {
     return (await this.#control<{ pending: unknown[] }>("GET", "faults")).pending;
+  }
+
+  #wait<T>(
+    name: string,
+    { timeoutSeconds = this.timeoutSeconds, ...fields }: SettleOptions,
+  ): Promise<T> {
+    const timeout = timeoutSeconds === undefined ? undefined : `${timeoutSeconds}s`;
+    return this.#transport.json(testRoute("POST", name), {
+      body: { ...fields, timeout },
+      timeoutSeconds: Math.max(CONTROL_TIMEOUT_SECONDS, TIMEOUTS_PER_WAIT * (timeoutSeconds ?? 0)),
+    });
   }
 
   #control<T>(method: string, name: string, options?: RequestOptions): Promise<T> {
