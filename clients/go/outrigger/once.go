@@ -64,7 +64,7 @@ func (s *State) once(ctx context.Context, id string, run func(*Tx) (any, error))
 			Key:      stored.Key,
 			Value:    outcome,
 			Metadata: map[string]string{metadataSkipOutbox: "true"},
-			Options:  &wire.WriteOptions{Concurrency: firstWrite},
+			Options:  &wire.WriteOptions{Concurrency: ifAbsent},
 		}})
 		if duplicate, err = s.commit(ctx, id, operations); err != nil {
 			if err = retries.afterFailure(ctx, err); err != nil {

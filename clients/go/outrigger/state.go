@@ -14,7 +14,8 @@ import (
 	"outrigger.dev/outrigger.git/clients/go/internal/wire"
 )
 
-const firstWrite = "first-write"
+// After first-write, Redis would refuse all writes to the key that have no etag.
+const ifAbsent = "if-absent"
 
 // State is a state store. It is safe for concurrent use.
 type State struct {
@@ -236,7 +237,10 @@ func guard(item *wire.SaveStateItem, seen rawEntry) error {
 	if seen.Found && seen.ETag == "" {
 		return errorf("cannot change %q safely, because its store has no etags", item.Key)
 	}
-	item.ETag, item.Options = seen.ETag, &wire.WriteOptions{Concurrency: firstWrite}
+	item.ETag = seen.ETag
+	if seen.ETag == "" {
+		item.Options = &wire.WriteOptions{Concurrency: ifAbsent}
+	}
 	return nil
 }
 

@@ -19,10 +19,10 @@ def item(key: str, value: object, ttl: Duration | None = None) -> _wire.SaveStat
 
 def guard(etag: str | None) -> _wire.SaveStateItem:
     """The condition that a key still has `etag`, or with `None` that it is still absent."""
-    condition: _wire.SaveStateItem = {"options": {"concurrency": "first-write"}}
-    if etag is not None:
-        condition["etag"] = required(etag, "the etag, which not every store has,")
-    return condition
+    # After first-write, Redis would refuse all writes to the key that have no etag.
+    if etag is None:
+        return {"options": {"concurrency": "if-absent"}}
+    return {"etag": required(etag, "the etag, which not every store has,")}
 
 
 def required(text: str, what: str) -> str:

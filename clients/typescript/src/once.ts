@@ -5,7 +5,7 @@ import { OutriggerError, Rejected } from "./errors.js";
 import { parseJson, stringifyJson } from "./json.js";
 import { RECEIPT_PREFIX } from "./keys.js";
 import { retryConflicts } from "./retry.js";
-import { type Operation, SKIP_OUTBOX } from "./store.js";
+import { IF_ABSENT, type Operation, SKIP_OUTBOX } from "./store.js";
 import { Attempt, type Scope, type Work } from "./transaction.js";
 
 interface Receipt {
@@ -54,7 +54,13 @@ async function commit(
 ): Promise<Receipt> {
   if (!operations) return receipt;
   // The runtime lets it expire with its inbox id.
-  const request = { key: RECEIPT_PREFIX + id, value: receipt, metadata: SKIP_OUTBOX };
+  const request = {
+    key: RECEIPT_PREFIX + id,
+    value: receipt,
+    metadata: SKIP_OUTBOX,
+    // A runtime that is too old to keep a receipt out of its outbox refuses this.
+    options: IF_ABSENT,
+  };
   if (await scope.store.commit([...operations, { operation: "upsert", request }], id))
     return receipt;
   const first = await storedReceipt(scope, id);

@@ -4,7 +4,7 @@ import { parseJson } from "./json.js";
 import { isHidden } from "./keys.js";
 import { retryConflicts } from "./retry.js";
 import { asQuery, strings } from "./route.js";
-import { FIRST_WRITE, type Store, unchanged } from "./store.js";
+import { IF_ABSENT, type Store, unchanged } from "./store.js";
 import { NO_CONTENT } from "./transport.js";
 
 const DEFAULT_PAGE_SIZE = 100;
@@ -57,7 +57,7 @@ export class State {
     const { etag, createOnly } = options;
     checkNotEmpty(etag, "the etag");
     if (createOnly && etag !== undefined) throw new TypeError("give either etag or createOnly");
-    await this.#save({ key, value, etag, options: createOnly ? FIRST_WRITE : undefined }, options);
+    await this.#save({ key, value, etag, options: createOnly ? IF_ABSENT : undefined }, options);
   }
 
   /** Deletes a key. Throws `Conflict` if `etag` is not the key's. */

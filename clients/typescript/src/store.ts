@@ -6,7 +6,8 @@ import * as api from "./generated.js";
 import { asQuery, type Fields, type Route, strings } from "./route.js";
 import { NO_CONTENT, type Reply, type RequestOptions, type Transport } from "./transport.js";
 
-export const FIRST_WRITE = { concurrency: "first-write" };
+/** After first-write, Redis would refuse all writes to the key that have no etag. */
+export const IF_ABSENT = { concurrency: "if-absent" };
 export const SKIP_OUTBOX = { "outbox.skip": "true" };
 
 export type Operation = NonNullable<api.ExecuteStateTransactionBody["operations"]>[number];
@@ -74,5 +75,5 @@ export class Store {
 export function unchanged(key: string, read: Stored | undefined): api.SaveStateItem {
   if (read && !read.etag)
     throw new OutriggerError(`${key} cannot be updated safely: its store has no etags`);
-  return { etag: read?.etag, options: FIRST_WRITE };
+  return read?.etag ? { etag: read.etag } : { options: IF_ABSENT };
 }

@@ -396,7 +396,7 @@ type WorkflowWait struct {
 }
 
 type WriteOptions struct {
-	// `first-write`, or `last-write` to compare no etag.
+	// `first-write`; `last-write` to compare no etag; or `if-absent` to create a key that later writes may change without one.
 	Concurrency string `json:"concurrency,omitempty"`
 	// `strong` or `eventual`.
 	Consistency string `json:"consistency,omitempty"`

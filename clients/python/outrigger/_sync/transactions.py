@@ -104,7 +104,8 @@ class Transaction:
         self._events.clear()
 
     def _put_receipt(self, key: str, receipt: _receipts.Receipt) -> None:
-        item = _writes.item(key, receipt)
+        # A runtime that is too old to keep a receipt out of its outbox refuses this guard.
+        item = _writes.item(key, receipt) | _writes.guard(None)
         item["metadata"] = {SKIP_OUTBOX: "true"}
         self._writes[key] = {"operation": "upsert", "request": item}
 
