@@ -1,7 +1,6 @@
 //! The messages of the test routes that `simulate` uses too.
 
 use crate::{fault::Fault, interaction::Interaction};
-use outrigger_kernel::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -58,7 +57,4 @@ pub(crate) struct Unfinished {
     pub(crate) detail: String,
     /// Whether it has failed. Otherwise it only waits.
     pub(crate) failing: bool,
-    /// When a job or reminder that has not failed is due.
-    #[serde(skip)]
-    pub(crate) due: Option<Wall>,
 }

@@ -134,24 +134,24 @@ fn finish_runs_retries_and_names_what_never_ends() -> Result<()> {
     assert_eq!(kit.listed("calls", "path=/on/orders", "status")?, [200, 200]);
     kit.post("/v1.0/publish/pubsub/poison", json!(1))?;
     kit.post("/v1.0-alpha1/sagas/trial/start", json!({}))?;
-    let left = &kit.control("finish", json!({}))?["unfinished"];
+    let left = &kit.control("finish", json!({ "ignore": ["workflow trial", "topic poison"] }))?["unfinished"];
     assert_eq!(
         (&left[0]["name"], &left[0]["failing"], left.get(1)),
         (&json!("topic poison"), &json!(true), None)
     );
-    assert_eq!(kit.listed("calls", "path=/close", "status")?, [200]);
     Ok(())
 }
 
 #[test]
 fn a_frequent_job_makes_no_other_work_late() -> Result<()> {
     let (_app, kit, _) = app(Duration::ZERO)?;
-    kit.post("/v1.0/jobs/always", json!({ "schedule": "@every 1m" }))?;
+    kit.post("/v1.0/jobs/always", json!({ "schedule": "@every 31m" }))?;
     kit.post("/v1.0/jobs/once", json!({ "dueTime": "72h", "ttl": "1m" }))?;
     kit.post("/v1.0/jobs/thrice", json!({ "schedule": "@every 30h", "repeats": 3 }))?;
     kit.post("/v1.0/publish/pubsub/orders?metadata.deliverAfter=80h", json!(1))?;
     assert_eq!(kit.control("finish", json!({}))?["unfinished"], json!([]));
     let mut paths = kit.listed("calls", "", "path")?;
+    assert_eq!(kit.listed("calls", "path=/job/always", "path")?.len(), 90 * 60 / 31);
     paths.retain(|path| path != "/job/always");
     assert_eq!(paths, ["/job/thrice", "/job/thrice", "/job/once", "/on/orders", "/job/thrice"]);
     Ok(())
@@ -171,13 +171,31 @@ fn finish_waits_for_a_timer_and_for_the_retry_of_a_recurring_job() -> Result<()>
 }
 
 #[test]
-fn work_that_is_expected_to_wait_hides_no_other() -> Result<()> {
+fn finish_waits_for_recurring_work_that_has_an_end() -> Result<()> {
     let (_app, kit, _) = app(Duration::ZERO)?;
-    for (job, unfinished) in [("first", 0), ("second", 2)] {
-        kit.post(&format!("/v1.0/jobs/{job}"), json!({ "dueTime": "9000h" }))?;
-        let finished = kit.control("finish", json!({ "expected": ["job of shop"] }))?;
-        assert_eq!(finished["unfinished"].as_array().map(Vec::len), Some(unfinished));
+    for (path, body, calls) in [
+        ("jobs/a", json!({ "schedule": "@every 1h", "dueTime": "1h", "ttl": "90m" }), 2),
+        ("actors/cart/1/reminders/b", json!({ "period": "R3/PT1H" }), 5),
+    ] {
+        kit.post(&format!("/v1.0/{path}"), body)?;
+        assert_eq!(kit.control("finish", json!({}))?["unfinished"], json!([]));
+        assert_eq!(kit.listed("calls", "", "path")?.len(), calls, "{path}");
     }
+    Ok(())
+}
+
+#[test]
+fn the_clock_waits_until_the_app_has_accepted_its_cron_binding() -> Result<()> {
+    let app = App::start(|request| {
+        if request.method == "OPTIONS" {
+            std::thread::sleep(Duration::from_millis(1500));
+        }
+        Reply::status(if request.path == "/tick" { 200 } else { 404 })
+    })?;
+    let cron = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: tick}, spec: {type: bindings.cron, version: v1, metadata: [{name: schedule, value: '@every 1h'}]}}";
+    let kit = Kit::start(cron, &["--app-port", &app.port.to_string()])?;
+    kit.advance("5h")?;
+    assert_eq!(kit.listed("calls", "", "path")?, ["/tick"; 5]);
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use std::{
 const FORK: &str = "trap '' TERM; setsid sleep 600 >/dev/null 2>&1 & echo $! $$ >>pids";
 const SERVE: &str = "exec python3 -m http.server --bind 127.0.0.1 0";
 const CALL: &str = "curl -sf localhost:$DAPR_HTTP_PORT/v1.0/invoke/shop/method/pids";
+const FAR_JOB: &str = r#"curl -sf localhost:$DAPR_HTTP_PORT/v1.0/jobs/a -d '{"dueTime": "9000h"}'"#;
 
 fn simulate(home: &Folder, [app, scenario, check]: [&str; 3], timeout: &str) -> Result<Child> {
     let app = json!({ "appID": "shop", "appDirPath": ".", "command": ["sh", "-c", format!("{FORK}; {app}")] });
@@ -57,6 +58,7 @@ fn what_cannot_be_simulated_is_named_and_leaves_no_process() -> Result<()> {
         (["sleep 600", CALL, "true"], "2s", "neither listened on a port nor called the runtime"),
         ([SERVE, &hanging, "true"], "8s", "did not end within"),
         ([SERVE, CALL, "echo 3 is not 4; false"], "30s", "3 is not 4"),
+        ([SERVE, FAR_JOB, "true"], "30s", "add --ignore 'job of shop'"),
         ([SERVE, "true", "true"], "30s", "no interaction"),
     ] {
         let home = Folder::new("unruly")?;

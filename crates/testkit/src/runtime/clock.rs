@@ -1,7 +1,10 @@
 //! Settling, and moving the clock from one due time to the next.
 
 use super::{Runtime, app::Stage, routes::RouteError};
-use crate::{locked, messages::TIMEOUTS_PER_MOVE};
+use crate::{
+    locked,
+    messages::{TIMEOUTS_PER_MOVE, Unfinished},
+};
 use outrigger_coordination::Sessions;
 use outrigger_kernel::{Deadline, Mono, Wall, World};
 use outrigger_server::clock::rfc3339;
@@ -39,6 +42,10 @@ impl Runtime {
         loop {
             let awaits_worker = self.awaits_worker().await?;
             let is_idle = self.world.is_idle().await;
+            if self.world.work_in_flight().is_some() {
+                // The pauses that follow long work are no loop that polls.
+                self.journal.note_progress();
+            }
             let what = match self.in_flight()? {
                 Some(what) => what,
                 None if awaits_worker => "a workflow waits for its worker".to_owned(),
@@ -111,21 +118,27 @@ impl Runtime {
             if left.is_zero() {
                 return Ok(());
             }
-            self.check_total_time(patience)?;
+            self.check_total_time(patience, None)?;
             self.jump(self.world.next_due().map_or(left, |next| next.min(left))).await?;
         }
     }
 
     /// Fails if the clock has been moving for too long, although nothing hangs.
-    pub(super) fn check_total_time(&self, patience: Patience) -> Result<(), RouteError> {
+    pub(super) fn check_total_time(
+        &self,
+        patience: Patience,
+        awaited: Option<&Unfinished>,
+    ) -> Result<(), RouteError> {
         let taken = self.now().since(patience.since);
         if taken < patience.timeout.saturating_mul(TIMEOUTS_PER_MOVE) {
             return Ok(());
         }
+        let awaited =
+            awaited.map(|it| format!(", and {} has not ended", it.name)).unwrap_or_default();
         let latest =
             self.journal.latest_callback().map(|it| format!(", such as {it},")).unwrap_or_default();
         Err(RouteError::NotSettled(format!(
-            "so much work recurs{latest} that after {taken:.0?} the clock has only reached {}",
+            "so much work recurs{latest} that after {taken:.0?} the clock has only reached {}{awaited}",
             rfc3339(self.world.wall())
         )))
     }

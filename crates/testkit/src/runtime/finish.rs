@@ -1,4 +1,4 @@
-//! `finish`: moves the clock until all work has ended.
+//! `finish`: moves the clock from one due time to the next, until all work has ended or there is no hope that it will.
 
 use super::{
     Runtime,
@@ -7,117 +7,85 @@ use super::{
     world::{DueTime, Task},
 };
 use crate::messages::Unfinished;
-use outrigger_kernel::{Deadline, Mono, Wall, World, sandbox::schedule_time};
-use std::{collections::BTreeMap, time::Duration};
+use outrigger_kernel::{Deadline, Wall, World, sandbox::schedule_time};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-/// A task is woken on time this often. After that its pauses double, so that an endless retry or a frequent job does not keep the
-/// clock from the horizon. All other tasks stay on time.
-const WAKES_ON_TIME: u32 = 60;
-const FIRST_LONG_PAUSE: Duration = Duration::from_secs(60);
+/// Work never ends if it has been failing for this many due times, and also for this long.
+const FAILING_JUMPS_MAX: u32 = 200;
+const FAILING_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 /// Work that nothing scheduled will move gets this much real time, for apps that poll.
 const LAST_CHANCE: Duration = Duration::from_secs(2);
 const LAST_CHANCE_INTERVAL: Duration = Duration::from_millis(20);
 /// The name of the task of an actor's timer. Timers are only in memory, so no listing has them.
 const ACTOR_TIMER: &str = "actor timer";
+/// Timers that keep setting new ones count as recurring after this many.
+const ACTOR_TIMERS_MAX: usize = 1_000;
 
-/// The names of the work that need not end, unless it fails.
-pub(super) struct Exceptions {
-    /// Each stands for all work with that name.
-    pub(super) ignored: Vec<String>,
-    /// Each stands for one piece of work.
-    pub(super) expected: Vec<String>,
-}
-
-impl Exceptions {
-    fn remove_from(&self, unfinished: &mut Vec<Unfinished>) {
-        let mut counts = BTreeMap::<String, usize>::new();
-        for work in unfinished.iter() {
-            *counts.entry(work.name.clone()).or_default() += 1;
-        }
-        unfinished.retain(|work| {
-            let expected = self.expected.iter().filter(|name| **name == work.name).count();
-            work.failing || counts[&work.name] > expected && !self.ignored.contains(&work.name)
-        });
-    }
-}
-
-/// How often the jumps have woken each task.
+/// By name: over how many jumps, and for how long, work has been failing without a break.
 #[derive(Default)]
-struct Wakes {
-    by_task: BTreeMap<Task, u32>,
-}
+struct Failing(BTreeMap<String, (u32, Duration)>);
 
-impl Wakes {
-    fn of(&self, due: &DueTime) -> u32 {
-        due.task.and_then(|task| self.by_task.get(&task).copied()).unwrap_or_default()
-    }
-
-    /// The time from `now` until a task is to be woken.
-    fn next(&self, due_times: &[DueTime], now: Mono) -> Option<Duration> {
-        let shortest_pause = |due| match self.of(due).checked_sub(WAKES_ON_TIME) {
-            Some(doublings) => FIRST_LONG_PAUSE.saturating_mul(2_u32.saturating_pow(doublings)),
-            None => Duration::ZERO,
-        };
-        due_times.iter().map(|due| due.at.since(now).max(shortest_pause(due))).min()
-    }
-
-    fn count(&mut self, due_times: &[DueTime], now: Mono) {
-        for task in due_times.iter().filter(|due| due.at <= now).filter_map(|due| due.task) {
-            *self.by_task.entry(task).or_default() += 1;
+impl Failing {
+    fn note_jump(&mut self, unfinished: &[Unfinished], by: Duration) {
+        let before = std::mem::take(&mut self.0);
+        for work in unfinished.iter().filter(|work| work.failing) {
+            let (jumps, time) = before.get(&work.name).copied().unwrap_or_default();
+            self.0.insert(work.name.clone(), (jumps + 1, time + by));
         }
     }
 
-    /// Whether an actor has a timer that has not fired yet. Timers that keep setting new ones count as recurring.
-    fn awaits_actor_timer(&self, due_times: &[DueTime]) -> bool {
-        let is_timer = |task: &Task| task.name == ACTOR_TIMER;
-        let fired = self.by_task.keys().copied().filter(is_timer).count();
-        fired < WAKES_ON_TIME as usize
-            && due_times
-                .iter()
-                .any(|due| due.task.as_ref().is_some_and(is_timer) && self.of(due) == 0)
+    fn is_hopeless(&self, work: &Unfinished) -> bool {
+        let (jumps, time) = self.0.get(&work.name).copied().unwrap_or_default();
+        work.failing && jumps >= FAILING_JUMPS_MAX && time >= FAILING_TIME_MAX
     }
+}
+
+fn actor_timer(due: &DueTime) -> Option<Task> {
+    due.task.filter(|task| task.name == ACTOR_TIMER)
 }
 
 impl Runtime {
-    /// Returns the work that is left at `horizon`.
+    /// Returns the work that has not ended by `horizon`. Work with the names `ignored` counts only while it fails.
     pub(super) async fn finish(
         &self,
         horizon: Wall,
-        exceptions: &Exceptions,
+        ignored: &[String],
         patience: Patience,
     ) -> Result<Vec<Unfinished>, RouteError> {
         // The quiet time is spent before the first jump and after the last, not between them.
         let between_jumps = Patience { quiet: Duration::ZERO, ..patience };
-        let mut wakes = Wakes::default();
+        let mut failing = Failing::default();
+        let mut fired_timers = BTreeSet::new();
         let mut last_chance = None;
         let mut seemed_done = true;
         loop {
             self.settle(if seemed_done { patience } else { between_jumps }).await?;
             let due_times = self.world.due_times();
             let mut unfinished = self.unfinished().await?;
-            // One task runs all jobs of an app, so a frequent job must not make the others late.
-            let next_job = unfinished
-                .iter()
-                .filter_map(|work| work.due)
-                .filter(|due| *due > self.world.wall())
-                .min();
-            exceptions.remove_from(&mut unfinished);
-            let is_done = unfinished.is_empty() && !wakes.awaits_actor_timer(&due_times);
-            if is_done && seemed_done {
+            unfinished.retain(|work| work.failing || !ignored.contains(&work.name));
+            let awaits_timer = fired_timers.len() < ACTOR_TIMERS_MAX
+                && due_times.iter().filter_map(actor_timer).any(|it| !fired_timers.contains(&it));
+            let is_done = unfinished.is_empty() && !awaits_timer;
+            if is_done && seemed_done || unfinished.iter().any(|work| failing.is_hopeless(work)) {
                 return Ok(unfinished);
             }
             seemed_done = is_done;
-            self.check_total_time(patience)?;
-            if is_done || self.resume_after_outage().await? || self.in_flight()?.is_some() {
+            self.check_total_time(patience, unfinished.first())?;
+            let is_resumed =
+                unfinished.iter().any(|work| work.failing) && self.resume_after_outage().await?;
+            if is_done || is_resumed || self.in_flight()?.is_some() {
                 continue;
             }
-            let now = schedule_time(&*self.world);
-            let left = horizon.since(self.world.wall());
-            if due_times.iter().any(|due| due.at.since(now) < left) {
-                let limit = next_job.map_or(left, |due| due.since(self.world.wall()).min(left));
-                self.jump(wakes.next(&due_times, now).map_or(limit, |next| next.min(limit)))
-                    .await?;
-                wakes.count(&due_times, schedule_time(&*self.world));
+            let next = due_times.iter().map(|due| due.at.since(schedule_time(&*self.world))).min();
+            if let Some(next) = next.filter(|next| *next < horizon.since(self.world.wall())) {
+                self.jump(next).await?;
+                failing.note_jump(&unfinished, next);
+                let now = schedule_time(&*self.world);
+                fired_timers
+                    .extend(due_times.iter().filter(|due| due.at <= now).filter_map(actor_timer));
             } else if last_chance
                 .get_or_insert(Deadline::after(&*self.world, LAST_CHANCE))
                 .expired(self.world.mono())

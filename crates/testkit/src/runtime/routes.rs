@@ -4,7 +4,6 @@ use super::{
     AppPlan, Runtime,
     app::App,
     clock::{Patience, TICK},
-    finish::Exceptions,
     journal::{self, Entry},
     message::{error_response, json_response},
     stubs::{Stub, fits_method, fits_path},
@@ -76,7 +75,6 @@ struct ClockRequest {
     to: Option<String>,
     within: Option<Span>,
     ignore: Vec<String>,
-    expected: Vec<String>,
 }
 
 pub(super) async fn handle(runtime: &Arc<Runtime>, head: Parts, content: Body) -> Response<Body> {
@@ -189,8 +187,7 @@ async fn move_clock(
         }
         ("finish", None, None) => {
             let horizon = after(request.within.map_or(HORIZON, |it| it.0))?;
-            let exceptions = Exceptions { ignored: request.ignore, expected: request.expected };
-            let unfinished = runtime.finish(horizon, &exceptions, patience).await?;
+            let unfinished = runtime.finish(horizon, &request.ignore, patience).await?;
             return Ok(Json::of(&Finished { now: now(runtime), unfinished }));
         }
         _ => {

@@ -5,7 +5,6 @@ use crate::{fault::INJECTED, messages::Unfinished};
 use bytes::Bytes;
 use outrigger_events::{AnyBroker, Broker, api::PubsubComponent};
 use outrigger_resources::{json::Json, spellings::url};
-use outrigger_server::clock;
 use outrigger_server::registry::forward::{ForwardedRequest, serve_forwarded};
 use serde::Serialize;
 use serde_json::Value;
@@ -45,7 +44,6 @@ impl Instance {
             name: format!("workflow {}", self.name),
             detail,
             failing: self.needs_operator(),
-            due: None,
         }
     }
 }
@@ -100,39 +98,43 @@ async fn instances(app: &App) -> Result<Vec<Instance>, RouteError> {
     Ok(instances)
 }
 
+/// Whether a recurring job or reminder has a last call.
+fn is_limited(listed: &Value) -> bool {
+    listed["repeats"].as_u64() > Some(0) || !text(&listed["ttl"]).is_empty()
+}
+
 /// The jobs and reminders that have an end or await a retry, and the commits that are in doubt.
 async fn scheduled(app: &App) -> Result<Vec<Unfinished>, RouteError> {
     let mut unfinished = Vec::new();
-    let mut add = |kind: &str, name: &Value, next_time: &Value, failure: &Value| {
+    let mut add = |kind: &str, name: &Value, failure: &Value| {
         let detail =
             format!("{} has not ended. {}", text(name), text(failure)).trim_end().to_owned();
         unfinished.push(Unfinished {
             name: format!("{kind} of {}", app.id()),
             detail,
             failing: failure.is_string(),
-            due: clock::instant(text(next_time)).filter(|_| !failure.is_string()),
         });
     };
     for job in list(app, "jobs?", "jobs").await? {
         let failure = &job["lastResult"]["error"];
-        let has_end = text(&job["schedule"]).is_empty() || job["repeats"].as_u64() > Some(0);
+        let has_end = text(&job["schedule"]).is_empty() || is_limited(&job);
         if job["nextTime"].is_string() && (has_end || failure.is_string()) {
-            add("job", &job["name"], &job["nextTime"], failure);
+            add("job", &job["name"], failure);
         }
     }
     for hosted in list(app, "actors?", "hosts").await?.iter().filter(|it| it["app"] == app.id()) {
         let path = format!("actors/{}/reminders?", url::segment(text(&hosted["type"])));
         for reminder in list(app, &path, "reminders").await? {
             let failure = &reminder["lastFailure"];
-            let has_end = text(&reminder["period"]).is_empty();
+            let has_end = text(&reminder["period"]).is_empty() || is_limited(&reminder);
             if reminder["nextTime"].is_string() && (has_end || failure.is_string()) {
-                add("reminder", &reminder["name"], &reminder["nextTime"], failure);
+                add("reminder", &reminder["name"], failure);
             }
         }
     }
     for transaction in list(app, "transactions?", "transactions").await? {
         if let Some(branch) = transaction["inDoubt"].get(0) {
-            add("transaction", &transaction["id"], &Value::Null, &branch["error"]);
+            add("transaction", &transaction["id"], &branch["error"]);
         }
     }
     Ok(unfinished)
@@ -179,16 +181,14 @@ impl Runtime {
             .is_some())
     }
 
-    /// All work that is meant to end, and has not. Recurring jobs and reminders are not meant to.
+    /// All work that is meant to end, and has not.
     pub(super) async fn unfinished(&self) -> Result<Vec<Unfinished>, RouteError> {
         let mut unfinished = Vec::new();
         for app in self.apps() {
             unfinished.extend(instances(&app).await?.iter().map(Instance::unfinished));
             unfinished.extend(scheduled(&app).await?);
         }
-        let mut add = |name, detail, failing| {
-            unfinished.push(Unfinished { name, detail, failing, due: None })
-        };
+        let mut add = |name, detail, failing| unfinished.push(Unfinished { name, detail, failing });
         for broker in self.brokers().into_values() {
             for topic in
                 broker.stats().await.map_err(|error| RouteError::Internal(error.to_string()))?

@@ -135,8 +135,12 @@ impl World for TestWorld {
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        if duration.is_zero() {
+            // A timer would wait for its next tick, and the task would look idle meanwhile.
+            return Box::pin(tokio::task::yield_now());
+        }
         let sleep = self.real.sleep(duration);
-        if duration.is_zero() || duration > PAUSE_MAX {
+        if duration > PAUSE_MAX {
             return sleep;
         }
         let pause = Arc::clone(&self.pauses);

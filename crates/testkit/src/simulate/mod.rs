@@ -70,6 +70,9 @@ pub struct SimulateArgs {
     /// How far the clock is moved before work counts as never ending.
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = seconds_or_span)]
     horizon: Duration,
+    /// Do not wait for the end of this work, such as 'workflow subscription'.
+    #[arg(long, value_name = "WORK")]
+    ignore: Vec<String>,
     /// Move the clock by this much after the scenario, for recurring jobs that complete or repair its work.
     #[arg(long, value_name = "TIME", value_parser = seconds_or_span)]
     advance: Option<Duration>,

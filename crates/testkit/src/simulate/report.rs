@@ -56,12 +56,6 @@ pub(super) fn text(results: &Results) -> String {
             not_reached.iter().take(LISTED_MAX).map(|it| format!("  {}", replay_word(&it.faults))),
         );
     }
-    if !results.endless.is_empty() {
-        lines.push(format!(
-            "This work does not end even without faults, so no run waited for it: {}.",
-            results.endless.join(", ")
-        ));
-    }
     lines.push(format!(
         "{}, {}, {}",
         counted(results.interactions, "interaction"),

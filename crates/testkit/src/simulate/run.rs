@@ -47,14 +47,12 @@ fn may_retry_later(interactions: &[Interaction]) -> bool {
 }
 
 /// How a run is made, apart from its faults.
-#[derive(Clone)]
+#[derive(Clone, Copy)]
 pub(super) struct Manner {
     /// When the scenario is stopped.
     pub(super) scenario_timeout: Duration,
     /// For how long nothing must happen before the check.
     pub(super) quiet: Duration,
-    /// The names of the work that waits for ever even without faults; `None` while that is being found out.
-    pub(super) endless: Option<Vec<String>>,
 }
 
 /// How one of the user's commands has ended.
@@ -114,8 +112,6 @@ pub(super) struct Run {
     pub(super) interactions: Vec<Interaction>,
     pub(super) scenario: Ending,
     pub(super) defect: Option<Defect>,
-    /// The names of the work that has not ended.
-    pub(super) unfinished: Vec<String>,
     /// Whether the check has passed only after more time.
     pub(super) has_background_work: bool,
     /// The output of the runtime and the apps.
@@ -212,7 +208,7 @@ impl Runner<'_> {
             let request = json!({
                 "within": self.args.horizon.as_secs(),
                 "quiet": quiet.as_secs_f64(),
-                "expected": manner.endless.as_deref().unwrap_or_default(),
+                "ignore": self.args.ignore,
                 "timeout": timeout.as_secs_f64(),
             });
             runtime.try_ask::<Finished>(Method::POST, "finish", request)
@@ -230,14 +226,9 @@ impl Runner<'_> {
         let PendingFaults { pending } = runtime.ask(Method::DELETE, "faults", json!({})).await?;
         let interactions = runtime.interactions().await?.split_off(before);
 
-        let unfinished =
-            finished.iter().flat_map(|it| &it.unfinished).map(|work| work.name.clone()).collect();
-        let is_first_run = manner.endless.is_none();
         let mut defect = match finished {
             Err(hangs) => Some(hangs),
-            Ok(it) if it.unfinished.iter().any(|work| work.failing || !is_first_run) => {
-                Some(Defect::NeverEnds(it.unfinished))
-            }
+            Ok(it) if !it.unfinished.is_empty() => Some(Defect::NeverEnds(it.unfinished)),
             Ok(_) => self.check(&runtime).await?,
         };
         let has_background_work = matches!(defect, Some(Defect::Check(_)))
@@ -255,7 +246,6 @@ impl Runner<'_> {
             interactions,
             scenario,
             defect,
-            unfinished,
             has_background_work,
             log,
             took: self.world().mono().since(began),

@@ -6,7 +6,7 @@ use super::{
     diagram,
     naming::Naming,
     progress::Progress,
-    run::{Manner, Run, Runner, patient_quiet},
+    run::{Defect, Manner, Run, Runner, patient_quiet},
 };
 use crate::{
     fault::Fault,
@@ -58,8 +58,6 @@ pub(super) struct Results {
     /// The single faults that were left when the search ended.
     pub(super) untried: Vec<Fault>,
     pub(super) findings: Vec<Finding>,
-    /// The work that waits for ever even without faults, and so does not count.
-    pub(super) endless: Vec<String>,
     pub(super) took: Duration,
 }
 
@@ -74,16 +72,12 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     pub(super) fn new(args: &'a SimulateArgs, context: &'a Context) -> Self {
-        let patient = Manner {
-            scenario_timeout: args.sandbox.timeout,
-            quiet: patient_quiet(args),
-            endless: None,
-        };
+        let patient = Manner { scenario_timeout: args.sandbox.timeout, quiet: patient_quiet(args) };
         Self {
             runner: Runner { args, context },
             until: Deadline::after(&*context.world, args.budget),
             progress: Progress::new(args.budget),
-            hasty: Manner { quiet: args.idle.unwrap_or(HASTY_QUIET), ..patient.clone() },
+            hasty: Manner { quiet: args.idle.unwrap_or(HASTY_QUIET), ..patient },
             patient,
             results: Results::default(),
         }
@@ -178,14 +172,13 @@ impl<'a> Search<'a> {
         }
         let failure =
             cannot_run("the scenario fails without any fault").why(format!("It {}", run.scenario));
-        let hangs =
-            run.defect.iter().filter(|defect| !matches!(defect, super::run::Defect::Check(_)));
+        let hangs = run.defect.iter().filter(|defect| !matches!(defect, Defect::Check(_)));
         Err(with_log(hangs.fold(failure, Failure::why), &run))
     }
 
     /// The interactions of two runs without faults. `None` if one of them has failed, which is a finding.
     async fn baselines(&mut self) -> Result<Option<[Vec<Interaction>; 2]>, Failure> {
-        let first = self.play_without_faults(self.patient.clone()).await?;
+        let first = self.play_without_faults(self.patient).await?;
         self.results.interactions =
             first.interactions.iter().filter(|it| it.takes_faults()).count();
         if first.interactions.len() > INTERACTIONS_MAX {
@@ -197,29 +190,23 @@ impl<'a> Search<'a> {
                 "each needs several runs, so make the scenario as small as one or two orders",
             ));
         }
-        self.results.endless.clone_from(&first.unfinished);
-        self.results.endless.dedup();
-        self.patient.endless = Some(first.unfinished.clone());
-        self.hasty.endless = Some(first.unfinished.clone());
-        let mut second = self.play_without_faults(self.hasty.clone()).await?;
+        if let Some(defect @ (Defect::NeverEnds(_) | Defect::Hangs(_))) = &first.defect {
+            return Err(wrong_without_faults(defect, &first));
+        }
+        let mut second = self.play_without_faults(self.hasty).await?;
         let changes =
             |run: &Run| run.interactions.iter().filter(|it| it.kind != Kind::Read).count();
         if first.defect.is_none() && (second.defect.is_some() || changes(&second) < changes(&first))
         {
             // The apps work in the background, so all runs have to wait for them.
             self.hasty.quiet = self.patient.quiet;
-            second = self.play_without_faults(self.patient.clone()).await?;
+            second = self.play_without_faults(self.patient).await?;
         }
         self.hasty.scenario_timeout =
             self.patient.scenario_timeout.min(2 * second.took + HASTY_SCENARIO_MARGIN);
         let failed = match (&first.defect, &second.defect) {
             (None, None) => return Ok(Some([first.interactions, second.interactions])),
-            (Some(defect), Some(_)) => {
-                let failure =
-                    cannot_run("the result is wrong without any fault, so no fault was tried")
-                        .why(defect);
-                return Err(with_log(failure, &first));
-            }
+            (Some(defect), Some(_)) => return Err(wrong_without_faults(defect, &first)),
             (Some(_), None) => first,
             (None, Some(_)) => second,
         };
@@ -228,7 +215,7 @@ impl<'a> Search<'a> {
     }
 
     async fn replay(&mut self, faults: &[Fault]) -> Result<(), Failure> {
-        let run = self.play(faults, self.patient.clone()).await?;
+        let run = self.play(faults, self.patient).await?;
         self.progress.clear();
         output::note(format!("{}{}", run.log, run.scenario.output).trim_end());
         if run.defect.is_some() {
@@ -249,10 +236,10 @@ impl<'a> Search<'a> {
 
     /// Tries `faults`, and returns the run if it has passed with all of them.
     async fn trial(&mut self, faults: Vec<Fault>) -> Result<Option<Run>, Failure> {
-        let mut run = self.play(&faults, self.hasty.clone()).await?;
+        let mut run = self.play(&faults, self.hasty).await?;
         if run.defect.is_some() && run.scenario.exit.is_none() {
             // The scenario might have got through by itself, so this run proves nothing.
-            run = self.play(&faults, self.patient.clone()).await?;
+            run = self.play(&faults, self.patient).await?;
         }
         if run.defect.is_some() {
             let finding = self.confirm(run).await?;
@@ -275,7 +262,7 @@ impl<'a> Search<'a> {
             attempts.insert(0, &run.faults[1..]);
         }
         for faults in attempts {
-            let again = self.play(faults, self.patient.clone()).await?;
+            let again = self.play(faults, self.patient).await?;
             if again.defect.is_some() {
                 return Ok(Finding { run: again, has_repeated: true });
             }
@@ -300,6 +287,20 @@ impl<'a> Search<'a> {
         });
         self.results.trials.push(Trial { faults, verdict: Verdict::Failed(position), took });
     }
+}
+
+fn wrong_without_faults(defect: &Defect, run: &Run) -> Failure {
+    let mut failure =
+        cannot_run("the result is wrong without any fault, so no fault was tried").why(defect);
+    if let Defect::NeverEnds(work) = defect
+        && let Some(waiting) = work.iter().find(|it| !it.failing)
+    {
+        failure = failure.help(format!(
+            "if it is meant to wait, add --ignore {}",
+            output::shell_value(&waiting.name)
+        ));
+    }
+    with_log(failure, run)
 }
 
 fn with_log(failure: Failure, run: &Run) -> Failure {

@@ -99,6 +99,9 @@ pub struct ActorReminder {
     /// In a list: when it is due next.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_time: Option<String>,
+    /// In a list: the most calls.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<u32>,
     /// In a list: why its last call has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<String>,

@@ -164,6 +164,7 @@ async fn reminders(
     let described = |Reminder { id, name, job }| ActorReminder {
         name: Some(name),
         next_time: job.next_time().map(rfc3339),
+        repeats: (job.repeats > 0).then_some(job.repeats),
         last_failure: job.last.as_ref().and_then(|it| it.failure.clone()),
         ..times::described((&actor_type, &id), &job)
     };

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header::CONTENT_TYPE};
 use outrigger_calls::{AppChannel, CallError, body};
 use outrigger_events::api::attach;
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, sandbox::InFlight, within};
 use outrigger_proto::{
     common::v1::StateItem,
     runtime::v1::{
@@ -61,6 +61,7 @@ pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Res
     if input.is_wanted {
         return Ok(true);
     }
+    let _in_flight = InFlight::new(&*host.world, "the start of an input binding");
     let due = Deadline::after(&*host.world, PROBE_TIMEOUT);
     if channel.target().protocol.is_grpc() {
         let mut client = AppCallbackClient::new(AppService::new(channel, due));
