@@ -30,13 +30,13 @@ func (r *Runtime) Advance(by time.Duration) {
 }
 
 // Finish moves the clock until all sagas, workflows and events have ended. It fails if work is left
-// after 90 days, except work with a name to ignore, such as "workflow order".
-func (r *Runtime) Finish(ignore ...string) {
+// after 90 days.
+func (r *Runtime) Finish() {
 	r.t.Helper()
 	type result struct {
 		Unfinished []struct{ Name, Detail string }
 	}
-	body := map[string][]string{"ignore": append([]string{}, ignore...)}
+	body := struct{}{}
 	var left []string
 	for _, work := range ask[result](r, http.MethodPost, "finish", body).Unfinished {
 		left = append(left, work.Name+": "+work.Detail)

@@ -19,6 +19,7 @@ mod messages;
 mod orphans;
 pub mod runtime;
 pub mod simulate;
+mod surroundings;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -21,6 +21,16 @@ spec:
     - {name: open, call: {app: shop, path: /open}, compensate: {call: {app: shop, path: /close}}}
     - {name: pay, wait: {signal: paid}, timeout: 720h}
 ---
+apiVersion: outrigger.dev/v1
+kind: Saga
+metadata: {name: dunning}
+spec:
+  steps:
+    - {name: a, wait: {for: 24h}}
+    - {name: remind, call: {app: shop, path: /remind}}
+    - {name: b, wait: {for: 24h}}
+    - {name: warn, call: {app: shop, path: /warn}}
+---
 apiVersion: dapr.io/v1alpha1
 kind: Resiliency
 metadata: {name: strict}
@@ -133,8 +143,7 @@ fn finish_runs_retries_and_names_what_never_ends() -> Result<()> {
     assert_eq!(kit.control("finish", json!({}))?["unfinished"], json!([]));
     assert_eq!(kit.listed("calls", "path=/on/orders", "status")?, [200, 200]);
     kit.post("/v1.0/publish/pubsub/poison", json!(1))?;
-    kit.post("/v1.0-alpha1/sagas/trial/start", json!({}))?;
-    let left = &kit.control("finish", json!({ "ignore": ["workflow trial", "topic poison"] }))?["unfinished"];
+    let left = &kit.control("finish", json!({}))?["unfinished"];
     assert_eq!(
         (&left[0]["name"], &left[0]["failing"], left.get(1)),
         (&json!("topic poison"), &json!(true), None)
@@ -196,6 +205,31 @@ fn the_clock_waits_until_the_app_has_accepted_its_cron_binding() -> Result<()> {
     let kit = Kit::start(cron, &["--app-port", &app.port.to_string()])?;
     kit.advance("5h")?;
     assert_eq!(kit.listed("calls", "", "path")?, ["/tick"; 5]);
+    Ok(())
+}
+
+#[test]
+fn a_chain_of_waits_fits_into_their_sum() -> Result<()> {
+    let (_app, kit, _) = app(Duration::from_millis(100))?;
+    kit.post("/v1.0-alpha1/sagas/dunning/start", json!({}))?;
+    kit.advance("2d")?;
+    assert_eq!(kit.listed("calls", "", "path")?, ["/remind", "/warn"]);
+    Ok(())
+}
+
+#[test]
+fn the_wait_for_a_semantic_lock_is_skipped() -> Result<()> {
+    let saga = "{apiVersion: outrigger.dev/v1, kind: Saga, metadata: {name: hold}, spec: {steps: [
+        {name: take, call: {app: pay, path: /take}, locks: {store: statestore, keys: [seat]}},
+        {name: keep, wait: {for: 50s}}]}}";
+    let kit = Kit::start(saga, &["--stub", "pay"])?;
+    for _ in 0..2 {
+        kit.post("/v1.0-alpha1/sagas/hold/start", json!({}))?;
+    }
+    for calls in [1, 2] {
+        kit.control("advance", json!({ "by": "30s", "timeout": 4 }))?;
+        assert_eq!(kit.listed("calls", "", "path")?.len(), calls);
+    }
     Ok(())
 }
 

@@ -93,6 +93,11 @@ fn an_app_on_grpc_is_killed_between_two_saves() -> Result<()> {
 }
 
 #[test]
+fn a_check_after_a_fixed_time_sees_the_retries() -> Result<()> {
+    finds_only_the_mistake(MISTAKES[0], &["--faults", "lose-response", "--advance", "1d"])
+}
+
+#[test]
 fn a_retry_in_the_background_is_waited_for() -> Result<()> {
     let mistake = ("retry_in_the_background", "lose-response,shop,statestore,transaction");
     finds_only_the_mistake(mistake, &["--faults", "fail,lose-response"])

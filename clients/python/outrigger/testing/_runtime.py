@@ -165,11 +165,10 @@ class Runtime:
         self,
         *,
         within: Duration | str | None = None,
-        ignore: Sequence[str] = (),
         timeout: Duration | None = None,
     ) -> None:
         """Moves the clock until all work has ended. Fails if any is left `within` (90 days)."""
-        result = self._wait("finish", timeout, within=_span(within), ignore=ignore)
+        result = self._wait("finish", timeout, within=_span(within))
         if unfinished := result["unfinished"]:
             lines = [f"  {work['name']}: {work['detail']}" for work in unfinished]
             raise AssertionError("\n".join(["work has not ended:", *lines]))

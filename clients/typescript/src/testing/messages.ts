@@ -37,8 +37,6 @@ export interface SettleOptions {
 export interface FinishOptions extends SettleOptions {
   /** How far the clock may move. By default 90 days. */
   within?: Duration;
-  /** The names of work that need not end. */
-  ignore?: string[];
 }
 
 /** The response of a stub. By default it is 200 with `{}`. */

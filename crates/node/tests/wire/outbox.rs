@@ -167,6 +167,20 @@ async fn subscribers_get_the_plain_values_of_an_encrypted_store() {
     publishes(External::State, true).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outside_the_embedded_store_a_transaction_publishes_only_to_its_outbox() {
+    for external in [External::State, External::Topic] {
+        let (node, mut events, _subscription) = node(external, false).await;
+        let create = json!({ "key": "a", "value": 1, "options": { "concurrency": "if-absent" }, "metadata": { "outbox.skip": "true" } });
+        for (topic, status) in [("other", 400), ("orders", 204), ("orders", 409)] {
+            let publish = json!({ "operation": "publish", "request": { "key": topic, "value": { "to": topic } } });
+            let response = transact(&node, json!([upsert(create.clone()), publish])).await;
+            assert_eq!(response.status, status, "{topic}");
+        }
+        assert_eq!(events.recv().await.unwrap()["data"], json!({ "to": "orders" }));
+    }
+}
+
 async fn publishes(external: External, is_encrypted: bool) {
     let (node, mut events, _subscription) = node(external, is_encrypted).await;
     let late = upsert(json!({ "key": "a", "value": 0, "etag": "77" }));

@@ -83,11 +83,8 @@ pub(super) async fn run(args: TestRuntimeArgs, context: Context) -> Outcome {
 fn layers(args: &TestRuntimeArgs, context: &Context) -> Result<Layers, Failure> {
     let (mut layers, _) = Flags::default().layers_in(context)?;
     // The settings may be those of a real runtime on this machine. A test must neither take its ports nor call its app.
-    for key in ["http.port", "grpc.port", "app.channel-address"] {
+    for key in ["http.port", "grpc.port", "app.port", "app.channel-address"] {
         layers.unset(key);
-    }
-    if args.command.is_empty() {
-        layers.unset("app.port");
     }
     let flags = [
         ("app.id", args.app_id.as_slice()),

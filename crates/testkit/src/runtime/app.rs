@@ -108,6 +108,11 @@ impl App {
         proxy::serve(runtime, for_grpc, Leg::FromApp(Arc::clone(&app)));
         proxy::serve(runtime, for_sidecar, Leg::ToApp(Arc::clone(&app)));
         if let Some(command) = &mut command {
+            // Even those that the run file gives.
+            for name in super::withheld_variables() {
+                command.env.remove(&name);
+            }
+            command.env.extend(runtime.surroundings.variables());
             command.env.extend(super::address_variables(api_port, grpc_port));
         }
         locked(&runtime.apps).push(Arc::clone(&app));

@@ -16,7 +16,8 @@ const PAUSES_MAX: Duration = Duration::from_secs(1);
 /// How long workflows wait for the worker of an app that has just started.
 const WORKER_CONNECTS_WITHIN: Duration = Duration::from_secs(5);
 /// The resolution of the store's time.
-pub(super) const TICK: Duration = Duration::from_millis(1);
+const TICK: Duration = Duration::from_millis(1);
+const ROUNDING: Duration = TICK.saturating_mul(2);
 /// The longest pause before a retry, with its jitter.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(70);
 
@@ -31,6 +32,14 @@ pub(super) struct Patience {
     pub(super) quiet: Duration,
 }
 
+/// How far the clock is to move.
+#[derive(Clone, Copy)]
+pub(super) enum Target {
+    Time(Wall),
+    /// In addition to the real time that handlers take, so that two waits of a day with a call between them fit into two days.
+    Skipped(Duration),
+}
+
 impl Runtime {
     fn now(&self) -> Mono {
         self.world.mono()
@@ -38,7 +47,7 @@ impl Runtime {
 
     /// Waits until nothing is due or in flight. No task runs between that finding and the return.
     pub(super) async fn settle(&self, patience: Patience) -> Result<(), RouteError> {
-        let until = Deadline::after(&*self.world, patience.timeout);
+        let mut until = Deadline::after(&*self.world, patience.timeout);
         loop {
             let awaits_worker = self.awaits_worker().await?;
             let is_idle = self.world.is_idle().await;
@@ -52,7 +61,10 @@ impl Runtime {
                 None if is_idle && self.is_quiet(patience.quiet) => return Ok(()),
                 None => "new work keeps coming".to_owned(),
             };
-            if until.expired(self.now()) {
+            if self.journal.awaits_lock() && self.check_total_time(patience, None).is_ok() {
+                // A handler that waits for the lock of a killed process does not hang.
+                until = Deadline::after(&*self.world, patience.timeout);
+            } else if until.expired(self.now()) {
                 return Err(RouteError::NotSettled(what));
             }
             if is_idle {
@@ -111,15 +123,29 @@ impl Runtime {
     }
 
     /// Does all work that is due until `target`, in its order.
-    pub(super) async fn advance(&self, target: Wall, patience: Patience) -> Result<(), RouteError> {
+    pub(super) async fn advance(
+        &self,
+        mut target: Target,
+        patience: Patience,
+    ) -> Result<(), RouteError> {
         loop {
             self.settle(patience).await?;
-            let left = target.since(self.world.wall());
+            let left = match target {
+                Target::Time(time) => time.since(self.world.wall()),
+                Target::Skipped(left) => left,
+            };
             if left.is_zero() {
                 return Ok(());
             }
             self.check_total_time(patience, None)?;
-            self.jump(self.world.next_due().map_or(left, |next| next.min(left))).await?;
+            // Due times are rounded up, which must not add up along a chain of timers.
+            let next = self.world.next_due().filter(|next| next.saturating_sub(ROUNDING) < left);
+            self.jump(next.unwrap_or(left)).await?;
+            if let Target::Skipped(left) = &mut target {
+                *left = next.map_or(Duration::ZERO, |next| {
+                    left.saturating_sub(next.saturating_sub(ROUNDING))
+                });
+            }
         }
     }
 

@@ -48,11 +48,10 @@ fn actor_timer(due: &DueTime) -> Option<Task> {
 }
 
 impl Runtime {
-    /// Returns the work that has not ended by `horizon`. Work with the names `ignored` counts only while it fails.
+    /// Returns the work that has not ended by `horizon`.
     pub(super) async fn finish(
         &self,
         horizon: Wall,
-        ignored: &[String],
         patience: Patience,
     ) -> Result<Vec<Unfinished>, RouteError> {
         // The quiet time is spent before the first jump and after the last, not between them.
@@ -64,8 +63,7 @@ impl Runtime {
         loop {
             self.settle(if seemed_done { patience } else { between_jumps }).await?;
             let due_times = self.world.due_times();
-            let mut unfinished = self.unfinished().await?;
-            unfinished.retain(|work| work.failing || !ignored.contains(&work.name));
+            let unfinished = self.unfinished().await?;
             let awaits_timer = fired_timers.len() < ACTOR_TIMERS_MAX
                 && due_times.iter().filter_map(actor_timer).any(|it| !fired_timers.contains(&it));
             let is_done = unfinished.is_empty() && !awaits_timer;
@@ -86,9 +84,10 @@ impl Runtime {
                 let now = schedule_time(&*self.world);
                 fired_timers
                     .extend(due_times.iter().filter(|due| due.at <= now).filter_map(actor_timer));
-            } else if last_chance
-                .get_or_insert(Deadline::after(&*self.world, LAST_CHANCE))
-                .expired(self.world.mono())
+            } else if horizon <= self.world.wall()
+                || last_chance
+                    .get_or_insert(Deadline::after(&*self.world, LAST_CHANCE))
+                    .expired(self.world.mono())
             {
                 return Ok(unfinished);
             } else {

@@ -213,6 +213,10 @@ impl Journal {
             .cloned()
     }
 
+    pub(super) fn awaits_lock(&self) -> bool {
+        locked(&self.state).open.values().any(|entry| entry.interaction.operation == "lock")
+    }
+
     pub(super) fn awaits_retry(&self) -> bool {
         locked(&self.state).awaits_retry
     }

@@ -23,7 +23,7 @@ mod supervisor;
 mod work;
 mod world;
 
-use crate::{NOT_READY, locked, messages::Ready, orphans::Orphans};
+use crate::{NOT_READY, locked, messages::Ready, orphans::Orphans, surroundings::Surroundings};
 use app::{App, Stage};
 use clock::Patience;
 use external::Externals;
@@ -118,6 +118,7 @@ struct Runtime {
     apps: Mutex<Vec<Arc<App>>>,
     journal: Arc<Journal>,
     stubs: stubs::Stubs,
+    surroundings: Surroundings,
     late_requests: TaskTracker,
     timeout: Duration,
     grace: Duration,
@@ -192,6 +193,7 @@ impl Runtime {
             apps: Mutex::default(),
             journal: Journal::new(real),
             stubs: stubs::Stubs::default(),
+            surroundings: Surroundings::new().map_err(no_folder)?,
             late_requests: TaskTracker::new(),
             timeout: plan.sandbox.timeout,
             grace: plan.grace,
@@ -237,6 +239,9 @@ impl Runtime {
         }
         self.node.join_registry().await;
         self.node.print_notices();
+        self.surroundings
+            .announce(std::process::id().cast_signed(), &self.ready_line())
+            .map_err(no_folder)?;
         self.has_sidecars.cancel();
         // An app that the test itself serves needs the runtime's address first.
         let (served_by_test, apps): (Vec<_>, Vec<_>) = self
@@ -300,6 +305,10 @@ impl Runtime {
             }),
         }
     }
+}
+
+fn no_folder(error: std::io::Error) -> Failure {
+    Failure::new(NOT_READY, Exit::Unavailable, "a temporary folder cannot be written").why(error)
 }
 
 /// Listens on `port` of this machine, or on a free one for 0. Also returns the port.

@@ -3,7 +3,7 @@
 use super::{
     AppPlan, Runtime,
     app::App,
-    clock::{Patience, TICK},
+    clock::{Patience, Target},
     journal::{self, Entry},
     message::{error_response, json_response},
     stubs::{Stub, fits_method, fits_path},
@@ -74,7 +74,6 @@ struct ClockRequest {
     by: Option<Span>,
     to: Option<String>,
     within: Option<Span>,
-    ignore: Vec<String>,
 }
 
 pub(super) async fn handle(runtime: &Arc<Runtime>, head: Parts, content: Body) -> Response<Body> {
@@ -170,8 +169,8 @@ async fn move_clock(
     match (verb, request.by, request.to) {
         ("settle", None, None) => {}
         ("advance", Some(by), None) => {
-            // Due times are rounded up, and a timer of exactly this length is to fire.
-            runtime.advance(after(by.0 + TICK)?, patience).await?
+            after(by.0)?;
+            runtime.advance(Target::Skipped(by.0), patience).await?;
         }
         ("advance", None, Some(to)) => {
             let to = clock::instant(&to).ok_or_else(|| {
@@ -183,11 +182,11 @@ async fn move_clock(
                     now(runtime)
                 )));
             }
-            runtime.advance(after(to.since(world.wall()))?, patience).await?;
+            runtime.advance(Target::Time(after(to.since(world.wall()))?), patience).await?;
         }
         ("finish", None, None) => {
             let horizon = after(request.within.map_or(HORIZON, |it| it.0))?;
-            let unfinished = runtime.finish(horizon, &request.ignore, patience).await?;
+            let unfinished = runtime.finish(horizon, patience).await?;
             return Ok(Json::of(&Finished { now: now(runtime), unfinished }));
         }
         _ => {

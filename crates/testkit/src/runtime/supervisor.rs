@@ -3,9 +3,8 @@
 use super::{
     Runtime,
     app::{App, ProcessState, Stage, channel},
-    withheld_variables,
 };
-use crate::locked;
+use crate::{locked, surroundings::not_inherited};
 use futures_util::future::{join, pending};
 use outrigger_calls::AppProtocol;
 use outrigger_command::{
@@ -106,7 +105,7 @@ impl Supervisor {
         loop {
             let started = Process::start(
                 command,
-                &withheld_variables(),
+                &not_inherited(&command.env),
                 Arc::clone(&log),
                 Arc::clone(self.world()),
             );

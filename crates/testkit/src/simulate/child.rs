@@ -1,7 +1,6 @@
 //! A child process whose output is kept for the report.
 
 use super::cannot_run;
-use crate::runtime::withheld_variables;
 use outrigger_command::{
     failure::Failure,
     supervise::{Command, LogForwarder, Prefix, Process},
@@ -26,7 +25,7 @@ impl Child {
     pub(super) fn start(
         line: Vec<String>,
         env: BTreeMap<String, String>,
-        mut withheld: Vec<String>,
+        withheld: &[String],
         world: Arc<dyn World>,
     ) -> Result<Self, Failure> {
         let output = tempfile::tempfile().map_err(no_file)?;
@@ -36,10 +35,8 @@ impl Child {
             false,
             Some(output.try_clone().map_err(no_file)?),
         );
-        withheld.extend(withheld_variables());
-        withheld.retain(|name| !env.contains_key(name));
         let process =
-            Process::start(&Command { line, folder: ".".into(), env }, &withheld, log, world)?;
+            Process::start(&Command { line, folder: ".".into(), env }, withheld, log, world)?;
         Ok(Self { process, output })
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `run.rs`, `child.rs`, `surroundings.rs` | one run: a new test runtime, the scenario, the check |
+//! | `run.rs`, `child.rs` | one run: a new test runtime, the scenario, the check |
 //! | `naming.rs` | which faults can happen to an interaction, and how it is found again in another run |
 //! | `search.rs` | the order of the runs; reducing and confirming a failure |
 //! | `report.rs`, `diagram.rs`, `junit.rs`, `progress.rs` | what the user sees |
@@ -15,7 +15,6 @@ mod progress;
 mod report;
 mod run;
 mod search;
-mod surroundings;
 
 use crate::{
     fault::{Fault, FaultKind},
@@ -70,11 +69,8 @@ pub struct SimulateArgs {
     /// How far the clock is moved before work counts as never ending.
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = seconds_or_span)]
     horizon: Duration,
-    /// Do not wait for the end of this work, such as 'workflow subscription'.
-    #[arg(long, value_name = "WORK")]
-    ignore: Vec<String>,
-    /// Move the clock by this much after the scenario, for recurring jobs that complete or repair its work.
-    #[arg(long, value_name = "TIME", value_parser = seconds_or_span)]
+    /// Check after this much time on the clock, and not when all work has ended: for workflows that go on, and for recurring jobs that repair.
+    #[arg(long, value_name = "TIME", value_parser = seconds_or_span, conflicts_with = "horizon")]
     advance: Option<Duration>,
     /// How long the apps must have been idle before the check. Raise it for apps that poll [default: up to 500ms].
     #[arg(long, value_name = "TIME", value_parser = seconds_or_span)]

@@ -3,7 +3,6 @@
 use super::{
     SimulateArgs, cannot_run,
     child::{Child, last_lines, no_file},
-    surroundings::{Surroundings, setting_variables},
 };
 use crate::{
     fault::{Fault, FaultKind},
@@ -12,12 +11,11 @@ use crate::{
         Finished, Interactions, PendingFaults, ROUTES, Ready, TIMEOUTS_PER_MOVE, Unfinished,
     },
     orphans::Orphans,
-    runtime::address_variables,
+    runtime::{address_variables, withheld_variables},
+    surroundings::{Surroundings, not_inherited},
 };
 use http::{Method, StatusCode};
-use outrigger_command::{
-    Context, client::Client, failure::Failure, running::Announcement, supervise::ExitInfo,
-};
+use outrigger_command::{Context, client::Client, failure::Failure, supervise::ExitInfo};
 use outrigger_kernel::{Deadline, World, within};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -131,7 +129,6 @@ struct Started {
     timeout: Duration,
     /// For the user's commands.
     variables: BTreeMap<String, String>,
-    _announcement: Announcement,
 }
 
 impl Started {
@@ -204,22 +201,12 @@ impl Runner<'_> {
         } else {
             runtime.timeout
         };
-        let finish = |quiet: Duration| {
-            let request = json!({
-                "within": self.args.horizon.as_secs(),
-                "quiet": quiet.as_secs_f64(),
-                "ignore": self.args.ignore,
-                "timeout": timeout.as_secs_f64(),
-            });
-            runtime.try_ask::<Finished>(Method::POST, "finish", request)
-        };
-        if let Some(span) = self.args.advance {
-            let request = json!({ "by": span.as_secs_f64(), "timeout": timeout.as_secs_f64() });
-            // What hangs here is reported by `finish`.
-            drop(runtime.try_ask::<Value>(Method::POST, "advance", request).await?);
-        }
+        let finish = |quiet| self.finish(&runtime, quiet, timeout);
         let patient = patient_quiet(self.args);
-        let mut finished = finish(manner.quiet).await?;
+        let mut finished = match self.advance(&runtime, timeout).await? {
+            Some(hangs) => Err(hangs),
+            None => finish(manner.quiet).await?,
+        };
         if has_ended(&finished) && may_retry_later(&runtime.interactions().await?) {
             finished = finish(patient).await?;
         }
@@ -258,6 +245,33 @@ impl Runner<'_> {
         self.prepare("--setup", self.args.setup.as_deref(), &runtime.variables).await?;
         runtime.ask::<Value>(Method::POST, "settle", json!({})).await?;
         Ok(runtime)
+    }
+
+    async fn advance(
+        &self,
+        runtime: &Started,
+        timeout: Duration,
+    ) -> Result<Option<Defect>, Failure> {
+        let Some(span) = self.args.advance else { return Ok(None) };
+        let request = json!({ "by": span.as_secs_f64(), "timeout": timeout.as_secs_f64() });
+        Ok(runtime.try_ask::<Value>(Method::POST, "advance", request).await?.err())
+    }
+
+    /// With `--advance` the clock has moved already, and only work that fails counts as unfinished.
+    async fn finish(
+        &self,
+        runtime: &Started,
+        quiet: Duration,
+        timeout: Duration,
+    ) -> Result<Result<Finished, Defect>, Failure> {
+        let must_end = self.args.advance.is_none();
+        let horizon = if must_end { self.args.horizon } else { Duration::ZERO };
+        let request = json!({ "within": horizon.as_secs(), "quiet": quiet.as_secs_f64(), "timeout": timeout.as_secs_f64() });
+        let mut finished = runtime.try_ask::<Finished>(Method::POST, "finish", request).await?;
+        if let Ok(finished) = &mut finished {
+            finished.unfinished.retain(|work| must_end || work.failing);
+        }
+        Ok(finished)
     }
 
     async fn check(&self, runtime: &Started) -> Result<Option<Defect>, Failure> {
@@ -306,8 +320,12 @@ impl Runner<'_> {
     ) -> Result<Ending, Failure> {
         let began = self.world().mono();
         let line = ["sh", "-c", command].map(str::to_owned).into();
-        let mut child =
-            Child::start(line, variables.clone(), setting_variables(), self.context.world.clone())?;
+        let mut child = Child::start(
+            line,
+            variables.clone(),
+            &not_inherited(variables),
+            self.context.world.clone(),
+        )?;
         let exit =
             within(self.world(), Deadline::after(self.world(), timeout), child.process.wait())
                 .await
@@ -343,7 +361,7 @@ impl Runner<'_> {
         let mut child = Child::start(
             self.runtime_command()?,
             BTreeMap::new(),
-            Vec::new(),
+            &withheld_variables(),
             self.context.world.clone(),
         )?;
         let until = Deadline::after(world, timeout + MARGIN);
@@ -379,8 +397,8 @@ impl Runner<'_> {
         variables.insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
         variables
             .extend(ready.gateway_port.map(|port| ("GATEWAY_PORT".to_owned(), port.to_string())));
+        surroundings.announce(child.process.pid(), &ready).map_err(no_file)?;
         Ok(Started {
-            _announcement: surroundings.announce(child.process.pid(), &ready).map_err(no_file)?,
             child,
             client: Client::new(port, None, timeout, self.context.world.clone()),
             timeout,

@@ -293,12 +293,9 @@ fn wrong_without_faults(defect: &Defect, run: &Run) -> Failure {
     let mut failure =
         cannot_run("the result is wrong without any fault, so no fault was tried").why(defect);
     if let Defect::NeverEnds(work) = defect
-        && let Some(waiting) = work.iter().find(|it| !it.failing)
+        && work.iter().any(|it| !it.failing)
     {
-        failure = failure.help(format!(
-            "if it is meant to wait, add --ignore {}",
-            output::shell_value(&waiting.name)
-        ));
+        failure = failure.help("if it is meant to go on, say when to check, as with --advance 1d");
     }
     with_log(failure, run)
 }

@@ -184,11 +184,11 @@ async fn lock(
     let (keys, mark) = marks.map_err(|it| Failure(Kind::Invalid, it.message().to_owned()))?;
     let unavailable = |why| Failure(Kind::Unavailable, why);
     let (engine, world) = (engine(host)?, &*host.world);
+    // The clock of a test does not jump during an attempt, so there the pauses between attempts do the waiting.
+    let longest = if world.sandbox().is_some() { Duration::ZERO } else { LOCK_ATTEMPT };
     // It ends before its deadline, so that it can say who has the key.
-    let until = Deadline::after(
-        world,
-        (attempt.deadline.remaining(world.mono()) / 10 * 9).min(LOCK_ATTEMPT),
-    );
+    let until =
+        Deadline::after(world, (attempt.deadline.remaining(world.mono()) / 10 * 9).min(longest));
     let space = Duties::of(host).map(|it| it.sagas.space());
     let mut watches: Vec<_> =
         keys.iter().filter_map(|key| Some(space?.watch(KeyRange::prefix(key.clone())))).collect();

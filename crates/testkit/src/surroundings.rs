@@ -1,37 +1,47 @@
-//! What `outrigger` finds when one of the user's commands runs it: the test runtime, and no runtime, settings or data of this machine.
+//! What the apps and commands of a test find around them: the test runtime, and no runtime, settings or data of this machine.
 
-use crate::messages::Ready;
+use crate::{
+    messages::Ready,
+    runtime::{address_variables, withheld_variables},
+};
 use outrigger_command::running::{Announcement, Running, RunningApp};
 use outrigger_node::settings::{catalogue::CATALOGUE, row};
-use std::{collections::BTreeMap, fs, io};
+use std::{collections::BTreeMap, fs, io, sync::OnceLock};
 use tempfile::TempDir;
 
 const SETTINGS_FILE: &str = "outrigger.yaml";
 const RUN_FOLDER: &str = "run";
+/// For a command that runs before the runtime does. Without any port, clients would use the default one.
+const NO_PORT: u16 = 0;
 
 /// A folder that lasts for one run.
-pub(super) struct Surroundings(TempDir);
+pub(crate) struct Surroundings {
+    announcement: OnceLock<Announcement>,
+    folder: TempDir,
+}
 
 impl Surroundings {
-    pub(super) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         let folder = tempfile::tempdir()?;
         fs::write(folder.path().join(SETTINGS_FILE), "")?;
-        Ok(Self(folder))
+        Ok(Self { announcement: OnceLock::new(), folder })
     }
 
-    pub(super) fn variables(&self) -> BTreeMap<String, String> {
-        let path = |name| self.0.path().join(name).display().to_string();
-        BTreeMap::from([
+    pub(crate) fn variables(&self) -> BTreeMap<String, String> {
+        let path = |name| self.folder.path().join(name).display().to_string();
+        let mut variables = BTreeMap::from([
             ("OUTRIGGER_SETTINGS".to_owned(), path(SETTINGS_FILE)),
             ("OUTRIGGER_RUN_DIR".to_owned(), path(RUN_FOLDER)),
             (row("data.dir").variable(), path("data")),
             // Commands such as `state copy` open components themselves.
             (row("components.mode").variable(), "embedded".to_owned()),
-        ])
+        ]);
+        variables.extend(address_variables(NO_PORT, NO_PORT));
+        variables
     }
 
-    /// Lets `--app-id` find the apps of the test runtime with the process id `pid`, for as long as the result lives.
-    pub(super) fn announce(&self, pid: i32, ready: &Ready) -> io::Result<Announcement> {
+    /// Lets `--app-id` find the apps of the test runtime with the process id `pid`.
+    pub(crate) fn announce(&self, pid: i32, ready: &Ready) -> io::Result<()> {
         let apps = ready.apps.iter().map(|(id, ports)| RunningApp {
             app_id: id.clone(),
             namespace: None,
@@ -57,14 +67,18 @@ impl Surroundings {
             apps: apps.collect(),
             console: None,
         };
-        Announcement::write(&self.0.path().join(RUN_FOLDER), running)
+        let announcement = Announcement::write(&self.folder.path().join(RUN_FOLDER), running)?;
+        self.announcement.get_or_init(|| announcement);
+        Ok(())
     }
 }
 
-/// The variables of all settings, except those that apps read too, such as `APP_PORT`.
-pub(super) fn setting_variables() -> Vec<String> {
+/// The variables of this process that a child must not inherit, if it is `given` these. With the `APP_PORT` of a real app, for
+/// example, an app under test could get real calls.
+pub(crate) fn not_inherited(given: &BTreeMap<String, String>) -> Vec<String> {
     let names = CATALOGUE
         .iter()
         .flat_map(|it| it.env.iter().map(ToString::to_string).chain([it.variable()]));
-    names.filter(|name| name.starts_with("OUTRIGGER_")).collect()
+    let names = names.filter(|name| name.starts_with("OUTRIGGER_") || name == "APP_PORT");
+    names.chain(withheld_variables()).filter(|name| !given.contains_key(name)).collect()
 }
