@@ -5,7 +5,7 @@ use crate::commands::{command, run, stdout_of};
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{Folder, Node, Start, eventually, http, wait::Stopwatch};
 use serde_json::{Value, json};
-use std::{thread, time::Duration};
+use std::{process::Stdio, thread, time::Duration};
 
 /// Every app sees the same locks.
 const COMPONENTS: &str = "\
@@ -110,7 +110,8 @@ fn a_lock_passes_from_one_runtime_to_the_next_in_line() -> Result<()> {
 #[test]
 fn a_former_holder_is_fenced() -> Result<()> {
     let node = sidecar("fenced", &Folder::new("locks-fenced")?)?;
-    let write = |store: &str, value: u32, fence: &str| {
+    let data = Folder::new("locks-fenced")?;
+    let node = sidecar("fenced", &data)?;
         let body = serde_json::to_vec(&json!([{ "key": "k", "value": value }]))?;
         let path = format!("/v1.0/state/{store}");
         node.send("POST", &path, &[("if-fence", fence)], &body)
@@ -230,7 +231,8 @@ fn a_barrier_opens_for_all_at_once() -> Result<()> {
 
 #[test]
 fn a_command_runs_under_a_lock_and_ends_with_it() -> Result<()> {
-    let node = sidecar("commands", &Folder::new("locks-commands")?)?;
+    let data = Folder::new("locks-commands")?;
+    let node = sidecar("commands", &data)?;
     let which = ["locks", "job"];
     let printed =
         stdout_of(&node, &["lock", "take", "locks", "job", "--owner", "a", "--ttl", "60"])?;
@@ -254,7 +256,8 @@ fn a_command_runs_under_a_lock_and_ends_with_it() -> Result<()> {
         let owner = ["--owner", name, "--ttl", "3"];
         let line = [&["elect"][..], &which[..], &owner[..], &["--", "/bin/sh", "-c", &script][..]]
             .concat();
-        anyhow::Ok(command(&node, &line)?.spawn()?)
+        // After a failure, a candidate that held the output of the tests would keep their runner waiting.
+        anyhow::Ok(command(&node, &line)?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
     };
     let led = || -> Vec<String> {
         let text = std::fs::read_to_string(node.home.join("led")).unwrap_or_default();
