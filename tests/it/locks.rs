@@ -109,9 +109,9 @@ fn a_lock_passes_from_one_runtime_to_the_next_in_line() -> Result<()> {
 
 #[test]
 fn a_former_holder_is_fenced() -> Result<()> {
-    let node = sidecar("fenced", &Folder::new("locks-fenced")?)?;
     let data = Folder::new("locks-fenced")?;
     let node = sidecar("fenced", &data)?;
+    let write = |store: &str, value: u32, fence: &str| {
         let body = serde_json::to_vec(&json!([{ "key": "k", "value": value }]))?;
         let path = format!("/v1.0/state/{store}");
         node.send("POST", &path, &[("if-fence", fence)], &body)
