@@ -321,8 +321,9 @@ impl Builder<'_> {
             None => Probe::connecting(addresses.clone()),
         });
         // A test runtime does not even connect to external systems.
-        let probe = probe.filter(|_| self.node.world.sandbox().is_none());
-        self.assembly.built.probes.extend(probe.map(|probe| (name.clone(), probe)));
+        if self.node.world.sandbox().is_none() {
+            self.assembly.built.probes.extend(probe.map(|probe| (name.clone(), probe)));
+        }
         self.assembly.built.registered.push(Registered {
             name: name.clone(),
             type_name: kind.clone(),
