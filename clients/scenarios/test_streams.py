@@ -59,11 +59,24 @@ def test_a_projection_is_rebuilt_as_the_manual_says(shop: Shop, name: str) -> No
     for cents in [5, 2]:
         shop.post("/book", stream=name, cents=cents).ok()
     shop.finish()
+    for _ in range(2):
+        shop.put(f"balance/{name}", 0)
+        shop.fault("duplicate", "event")
+        shop.api("POST", "/v1.0-alpha1/projections/pubsub/ledger/shop/rebuild")
+        shop.finish()
+        assert shop.get(f"balance/{name}") == 7
+
+
+def test_a_replay_is_applied_only_in_a_new_generation(shop: Shop, name: str) -> None:
+    for cents in [5, 2]:
+        shop.post("/book", stream=name, cents=cents).ok()
+    shop.finish()
     # The generation of another projection changes nothing here.
     for topic, generation, balance in [("other", 1, 0), ("ledger", 1, 7), ("ledger", "next", 7)]:
         shop.put(f"balance/{name}", 0)
         shop.put(f"outrigger-generation:pubsub/{topic}/shop", generation)
-        shop.api("POST", "/v1.0-alpha1/projections/pubsub/ledger/shop/rebuild")
+        replay = {"group": "shop", "place": "start"}
+        shop.api("POST", "/v1.0-alpha1/topics/pubsub/ledger/replay", replay)
         shop.finish()
         assert shop.get(f"balance/{name}") == balance
     assert shop.post("/list", prefix="outrigger-", pageSize=100).ok() == {"keys": []}

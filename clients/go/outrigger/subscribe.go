@@ -54,19 +54,23 @@ func Subscribe[D any](app *App, topic string, handler func(context.Context, *Tx,
 // including [StreamDeleted], and each event has its effect once. Any error, even [Reject], holds up the
 // stream until a retry succeeds.
 //
-// Before `outrigger stream rebuild`, delete the view, and give the key
-// "outrigger-generation:PUBSUB/TOPIC/APP" a value that it has never had.
+// A rebuild applies every event again, so delete the view first.
 func Project[D any](app *App, topic string, handler func(context.Context, *Tx, StreamEvent[D]) error, options ...SubscribeOption) {
 	app.subscribe(topic, options, func(ctx context.Context, s subscription, id string, raw envelope) (string, error) {
 		generation, err := app.generation(ctx, s)
 		if err != nil {
 			return "", err
 		}
-		return verdictSuccess, applyOnce(ctx, app.state, digest(id+"\n"+generation), raw, handler)
+		id = digest(id + "\n" + generation)
+		// What a rebuild delivers again is no duplicate.
+		if rebuild, ok := raw.Attributes["projectionrebuild"].(string); ok {
+			id = digest(id + "\n" + rebuild)
+		}
+		return verdictSuccess, applyOnce(ctx, app.state, id, raw, handler)
 	})
 }
 
-// generation is what an operator changes before a rebuild, so that no event passes for a duplicate.
+// generation is what an operator can change, so that no event of a replay passes for a duplicate.
 func (a *App) generation(ctx context.Context, s subscription) (string, error) {
 	appID, err := a.appID(ctx)
 	if err != nil {

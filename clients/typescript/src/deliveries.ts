@@ -51,7 +51,10 @@ export class Deliveries {
   }
 
   async toProjection<T>(event: CloudEvent<T>, handler: Projection<T>): Promise<Outcome> {
-    const id = sha256(`${await this.#identity(event)}\n${await this.#generation()}`);
+    let id = sha256(`${await this.#identity(event)}\n${await this.#generation()}`);
+    // What a rebuild delivers again is no duplicate.
+    const rebuild = event.projectionrebuild;
+    if (typeof rebuild === "string") id = sha256(`${id}\n${rebuild}`);
     await this.#applyOnce(id, (tx) => handler(streamEvent(copy(event)), tx));
     return "SUCCESS";
   }
@@ -69,7 +72,7 @@ export class Deliveries {
     return identity(await this.#app(), this.pubsub, this.topic, source, subject ?? "", id);
   }
 
-  /** An operator changes this before a rebuild, so that no event passes for a duplicate. */
+  /** An operator can change this, so that no event of a replay passes for a duplicate. */
   async #generation(): Promise<string> {
     const key = `${GENERATION_PREFIX}${this.pubsub}/${this.topic}/${await this.#app()}`;
     return (await this.client.scope.store.read(key, "strong"))?.text ?? "";

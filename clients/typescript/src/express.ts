@@ -97,8 +97,8 @@ export class Service {
 
   /**
    * Applies each event of a topic of streams once and in order. Any error holds up the stream, so
-   * ignore the types that you do not need. Before a rebuild, delete the view, and give the key
-   * `outrigger-generation:PUBSUB/TOPIC/APP` a value that it has never had.
+   * ignore the types that you do not need. A rebuild applies every event again, so delete the view
+   * first.
    */
   project<T = unknown>(
     topic: string,

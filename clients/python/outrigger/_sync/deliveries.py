@@ -29,6 +29,9 @@ class Deliveries:
         id = self._identify(event)
         if isinstance(event, StreamEvent):
             id = _ids.derive(id, self._generation())
+            # What a rebuild delivers again is no duplicate.
+            if rebuild := event.attributes.get("projectionrebuild"):
+                id = _ids.derive(id, str(rebuild))
         # A rejection leaves no record, so that a redriven dead letter is handled anew.
         if not self._store.read(INBOX_PREFIX + id):
             transact(self._store, id, work)
@@ -42,6 +45,6 @@ class Deliveries:
         return _ids.combine(self._app_id, *self._topic, *origin, id)
 
     def _generation(self) -> str:
-        """An operator changes this before a rebuild, so that no event passes for a duplicate."""
+        """An operator can change this, so that no event of a replay passes for a duplicate."""
         found = self._store.read(GENERATION_PREFIX + "/".join([*self._topic, self._app_id]))
         return encode(found.value).decode() if found else ""

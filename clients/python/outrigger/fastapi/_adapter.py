@@ -83,8 +83,7 @@ class Outrigger:
         """Makes `handler(event, tx)` commit once for each `StreamEvent` of a topic.
 
         Any error halts the event's stream until a retry succeeds, so ignore unknown event types.
-        Before a rebuild, delete the view, and give the key
-        `outrigger-generation:PUBSUB/TOPIC/APP` a value that it has never had.
+        A rebuild applies every event again, so delete the view first.
         """
 
         def register(handler: H) -> H:

@@ -4,11 +4,14 @@
 //! event is published again. [`Once`](crate::Once) is a publisher's key for one publish.
 
 use crate::envelope::Envelope;
+use bytes::Bytes;
 use outrigger_resources::json::Json;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The attribute that only the events of streams have.
 const STREAM_VERSION: &str = "streamversion";
+/// The attribute that tells the rebuilds of a projection apart.
+const REBUILD: &str = "projectionrebuild";
 
 /// The identity of an event. Its `id` alone is not enough: that is unique only for one source, and within one stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +40,18 @@ impl EventIdentity {
 /// The stream of an event that was appended to one.
 pub(crate) fn stream_of(event: &Envelope) -> Option<String> {
     event.raw(STREAM_VERSION).and_then(|_| event.text("subject"))
+}
+
+/// Marks an event of a stream as delivered by the rebuild `number`. A projection that deduplicates by an inbox would otherwise
+/// skip what it has handled before the rebuild.
+pub(crate) fn of_rebuild(message: Bytes, number: u64) -> Bytes {
+    match Envelope::parse(&message) {
+        Ok(mut event) if event.has(STREAM_VERSION) => {
+            event.set_text(REBUILD, &number.to_string());
+            event.to_json()
+        }
+        _ => message,
+    }
 }
 
 /// A hash of the identity of `message`, for use in memory. A message without an `id` has only its bytes to go by.

@@ -292,6 +292,7 @@ async fn set(
         group.skipped_to = (*place == Place::End).then(|| floor.into());
         if is_anew {
             (group.paused, group.paused_at_ms) = (false, 0);
+            group.rebuilt_at_revision = tx.read_revision();
             for prefix in [&of_group.attempts, &of_group.parked] {
                 tx.write(Write::DeleteRange { range: KeyRange::prefix(prefix.clone()) });
             }

@@ -486,6 +486,9 @@ pub(crate) struct Group {
     /// After a replay to the end: the spilled messages up to this one are skipped, even before they have been deleted.
     #[prost(message, optional, tag = "7")]
     pub(crate) skipped_to: Option<StoredStamp>,
+    /// The store's revision when the group was last rebuilt; 0 if it never was.
+    #[prost(uint64, tag = "8")]
+    pub(crate) rebuilt_at_revision: u64,
 }
 
 impl Group {

@@ -120,13 +120,14 @@ impl Dispatcher {
         }
         let offer = survivor.offer();
         self.machine.consumers.pause(subscriber, offer.is_some());
-        match offer.filter(|it| it.reads_since == self.reads_since && !it.attempts.is_empty()) {
+        match offer.filter(|it| it.reads_since == self.pass.reads_since && !it.attempts.is_empty())
+        {
             Some(offer) => {
                 // So that it does not leave before the answer.
                 self.machine.consumers.handed(subscriber, offer.attempts.len());
                 self.adoption.offers.push((Arc::clone(subscriber), offer));
             }
-            None => drop(survivor.adopt(self.reads_since, Vec::new())),
+            None => drop(survivor.adopt(self.pass.reads_since, Vec::new())),
         }
     }
 
@@ -197,7 +198,7 @@ impl Dispatcher {
         for ((subscriber, offer), messages) in offers.into_iter().zip(adopted) {
             let Some(survivor) = &subscriber.survivor else { continue };
             let stamps = messages.iter().map(|message| message.stamp).collect();
-            let verdicts = survivor.adopt(self.reads_since, stamps);
+            let verdicts = survivor.adopt(self.pass.reads_since, stamps);
             for (message, verdict) in messages.into_iter().zip(verdicts) {
                 let outcome = verdict.map(|verdict| Outcome::Verdicts(vec![verdict]));
                 let number = self.machine.begin(Arc::clone(&subscriber), vec![message]);

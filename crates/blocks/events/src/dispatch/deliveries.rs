@@ -61,7 +61,7 @@ impl Dispatcher {
                 .consumers
                 .divide(|app| shared.directory.get()?.split(app), self.ledger.peek());
             let mut source =
-                LogSource::new(&self.start, &mut self.ledger, self.reads_since, self.holds_streams);
+                LogSource::new(&self.start, &mut self.ledger, self.pass, self.holds_streams);
             let mut started =
                 match self.machine.next_delivery(&mut source, now, shared.settings.in_flight_bytes)
                 {
@@ -89,7 +89,7 @@ impl Dispatcher {
         self.ledger.note_parked(self.machine.messages_of_mut(number));
         self.runner.forget(number);
         let mut source =
-            LogSource::new(&self.start, &mut self.ledger, self.reads_since, self.holds_streams);
+            LogSource::new(&self.start, &mut self.ledger, self.pass, self.holds_streams);
         if let Some(Finished { subscriber, judged, released }) =
             self.machine.finish(&mut source, number, outcome)
         {

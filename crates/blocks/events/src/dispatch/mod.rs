@@ -58,7 +58,7 @@ use crate::{
 };
 use adoption::Adoption;
 use bytes::Bytes;
-use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, sandbox::schedule_time};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, sandbox::schedule_time};
 use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
 };
@@ -152,8 +152,8 @@ struct Dispatcher {
     paused: bool,
     /// Whether a notice has been signalled and not read. It may be that of a pause.
     may_be_paused: bool,
-    /// When the group was registered or last replayed.
-    reads_since: Wall,
+    /// Where the group last began to read.
+    pass: source::Pass,
     /// Whether reading is suspended because too many messages failed or wait for their key.
     overfull: bool,
     /// While the store is full: when to retry writes that need space.

@@ -6,10 +6,11 @@ use crate::{
     consumers::{Delivery, ReadyMessages, Subscriber},
     dead_letter::{self, Cause, Provenance, clipped},
     delivery::{History, Retry, Source, SourceMessage, Undeliverable},
+    identity,
     ledger::{Ledger, Pending},
     publish,
     sweep::millis,
-    tables::{Attempts, Message, full_size, id},
+    tables::{Attempts, Group, Message, full_size, id},
 };
 use outrigger_kernel::{Deadline, Wall, World, logical, sandbox::schedule_time};
 use outrigger_keyspace::{Record, Stamp};
@@ -38,12 +39,25 @@ impl SourceMessage for Pending {
     }
 }
 
+/// A group's pass over its topic. A replay or a rebuild ends the dispatcher, and begins another pass.
+#[derive(Clone, Copy)]
+pub(super) struct Pass {
+    /// When the group was registered or last replayed.
+    pub(super) reads_since: Wall,
+    rebuilt_at_revision: u64,
+}
+
+impl From<Group> for Pass {
+    fn from(group: Group) -> Self {
+        Self { reads_since: group.reads_since(), rebuilt_at_revision: group.rebuilt_at_revision }
+    }
+}
+
 /// The messages of a dispatcher, for one step of its machine.
 pub(super) struct LogSource<'a> {
     start: &'a Start,
     ledger: &'a mut Ledger,
-    /// When the group was registered or last replayed.
-    reads_since: Wall,
+    pass: Pass,
     holds_streams: bool,
     /// The payloads of opened messages that are in the claim check store.
     downloads: BTreeMap<Stamp, Download>,
@@ -53,10 +67,10 @@ impl<'a> LogSource<'a> {
     pub(super) fn new(
         start: &'a Start,
         ledger: &'a mut Ledger,
-        reads_since: Wall,
+        pass: Pass,
         holds_streams: bool,
     ) -> Self {
-        Self { start, ledger, reads_since, holds_streams, downloads: BTreeMap::new() }
+        Self { start, ledger, pass, holds_streams, downloads: BTreeMap::new() }
     }
 
     /// The payloads that `batch` lacks, by index.
@@ -125,6 +139,10 @@ impl Source for LogSource<'_> {
         if was_given_up {
             stored.data = dead_letter::without_expiration(stored.data);
         }
+        // Later events are new to the group, and need no mark.
+        if message.stamp.revision <= self.pass.rebuilt_at_revision {
+            stored.data = identity::of_rebuild(stored.data, self.pass.rebuilt_at_revision);
+        }
         if let Some(blob) = stored.blob.take() {
             self.downloads.insert(message.stamp, Download { blob, was_given_up });
         }
@@ -133,7 +151,7 @@ impl Source for LogSource<'_> {
             &self.start.topic,
             message.stamp,
             attempt,
-            self.reads_since,
+            self.pass.reads_since,
             deadline,
         ))
     }

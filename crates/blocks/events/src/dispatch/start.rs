@@ -146,7 +146,7 @@ impl Dispatcher {
             swept: Stamp::default(),
             failing: Arc::default(),
             paused: opened.registered.paused,
-            reads_since: opened.registered.reads_since(),
+            pass: opened.registered.into(),
             overfull: false,
             full_until: None,
             changes_max: CHANGES_MAX,
