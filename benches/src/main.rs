@@ -50,6 +50,7 @@ type Measure = fn() -> Result<Vec<Figure>>;
 const MEASURES: [(&str, Measure); 49] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
+    ("namespaces", measure::namespaces::run),
     ("testkit", measure::testkit::run),
     ("check", measure::check::run),
     ("idle", measure::idle::run),

@@ -18,6 +18,7 @@ mod kafka_start;
 mod kubernetes;
 mod locks;
 mod metadata;
+mod namespaces;
 mod nats;
 mod nats_consumers;
 mod operations;

@@ -32,7 +32,8 @@ use std::{
 };
 
 /// The pages on operating whose samples need only one machine.
-const OPERATING: [&str; 5] = ["backup", "clocks", "cluster", "outages", "security"];
+const OPERATING: [&str; 7] =
+    ["backup", "clocks", "cluster", "erasure", "namespaces", "outages", "security"];
 const TUTORIAL: &str = "tutorial.md";
 const RUNTIME: &str = "outrigger run -- sleep infinity";
 

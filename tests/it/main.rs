@@ -25,6 +25,7 @@ mod jobs;
 mod large_calls;
 mod limits;
 mod locks;
+mod namespaces;
 mod nodes;
 mod noisy;
 mod once;

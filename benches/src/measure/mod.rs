@@ -27,6 +27,7 @@ pub(crate) mod large;
 pub(crate) mod locks;
 pub(crate) mod many;
 pub(crate) mod metastable;
+pub(crate) mod namespaces;
 pub(crate) mod neighbour;
 pub(crate) mod overload;
 pub(crate) mod queue;

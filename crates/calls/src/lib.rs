@@ -63,9 +63,10 @@ pub use app_health::{AppHealth, Health, Probe, ProbeSettings, http_probe};
 pub use body::{Body, BoxError};
 pub use caller_limits::{CallerBulkhead, CallerLimits, CallerRateLimit, LimitKey};
 pub use directory::{
-    AppChannel, AppProtocol, AppTarget, Base, CallbackTest, Cells, ChannelSettings, Directory,
-    HttpEndpoint, Instances, Lookup, LookupSettings, PeerInstance, Registration, RequestFilter,
-    ResponseHook, RuntimeService, Target, UnknownProtocol, split_invocation,
+    AppChannel, AppProtocol, AppTarget, Base, Border, CallGrant, CallbackTest, Cells,
+    ChannelSettings, Directory, HttpEndpoint, Instances, Lookup, LookupSettings, PeerInstance,
+    ProvenNamespace, Registration, RequestFilter, ResponseHook, RuntimeService, Target,
+    UnknownProtocol, split_invocation,
 };
 pub use error::{CallError, Phase};
 pub use external::{External, ServiceLocation};

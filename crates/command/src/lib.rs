@@ -21,6 +21,7 @@ pub mod log_stream;
 pub mod output;
 #[deprecated(note = "use the crate `outrigger-platform`")]
 pub mod procfs;
+pub mod progress;
 pub mod running;
 mod set;
 pub mod signals;

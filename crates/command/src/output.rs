@@ -144,6 +144,15 @@ pub fn cell(value: &impl Serialize) -> String {
     Some(Json::of(value)).filter(|value| !value.is_null()).map(Json::into_text).unwrap_or_default()
 }
 
+/// A number of bytes, rounded for people.
+pub fn size(bytes: u64) -> String {
+    let units = [("TiB", 1_u64 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units.into_iter().find(|(_, unit)| bytes >= *unit) {
+        Some((name, unit)) => format!("{:.1} {name}", bytes as f64 / unit as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
 /// Formats Unix milliseconds as an RFC 3339 timestamp.
 pub fn time(millis: u64) -> String {
     let signed = i64::try_from(millis).unwrap_or(i64::MAX);

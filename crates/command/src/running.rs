@@ -4,6 +4,7 @@
 //! gone. A file names the start time of its process beside the id, because ids are reused.
 
 use crate::{Environment, client::Address};
+use outrigger_kernel::AppName;
 use outrigger_platform as platform;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -93,7 +94,7 @@ impl RunningApp {
     /// Whether it is in `namespace`, or may be.
     pub(crate) fn is_in(&self, namespace: &str) -> bool {
         let own = self.namespace.as_deref();
-        own.is_none_or(|own| own == namespace || (own.is_empty() && namespace == "default"))
+        own.is_none_or(|own| AppName::new(own, &self.app_id).is_in(namespace))
     }
 
     /// Where its HTTP API is served.

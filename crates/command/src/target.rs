@@ -8,6 +8,7 @@ use crate::{
     running::{RunningApp, socket_name},
 };
 use bytes::Bytes;
+use outrigger_kernel::{AppName, namespace_or_default};
 use outrigger_resources::spellings;
 use std::{
     io::Read,
@@ -171,10 +172,7 @@ fn given_namespace(context: &Context) -> Option<&str> {
 
 /// Its id, after its namespace unless that is the default one.
 fn full_name(app: &RunningApp) -> String {
-    match &app.namespace {
-        Some(namespace) if !app.is_in("default") => format!("{namespace}/{}", app.app_id),
-        _ => app.app_id.clone(),
-    }
+    AppName::new(app.namespace.as_deref().unwrap_or_default(), &app.app_id).storage_name()
 }
 
 /// A client for the runtime at `address`, with the tokens of the environment.
@@ -220,10 +218,10 @@ pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     let apps: Vec<RunningApp> = context.running_apps().collect();
     let named = || apps.iter().filter(|app| app.is_called(id));
     let given = given_namespace(context);
-    let meant = named().find(|app| id.contains('/') || app.is_in(given.unwrap_or("default")));
+    let meant = named().find(|app| id.contains('/') || app.is_in(given.unwrap_or_default()));
     let found = meant.or_else(|| named().next());
     if let Some(app) = found.filter(|_| !id.contains('/')) {
-        let namespace = app.namespace.as_deref().filter(|it| !it.is_empty()).unwrap_or("default");
+        let namespace = namespace_or_default(app.namespace.as_deref().unwrap_or_default());
         match given {
             Some(given) if meant.is_none() => {
                 output::note(&format!("{id} does not run in {given}: using {namespace}/{id}"));

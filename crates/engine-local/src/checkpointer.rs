@@ -14,7 +14,7 @@ use crate::{
     batch::{NewIndex, Sealed},
     engine::Engine,
     expiry_lookup::{self, FoundExpiries, WantedExpiries},
-    index::{Checkpoint, Index, IndexError},
+    index::{Checkpoint, Eraser, Index, IndexError},
     layer::Layer,
     log::{self, History, Position},
     planted::{self, Bug},
@@ -47,6 +47,7 @@ const LOOKUP_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Checkpointer {
     index: Mutex<Option<Index>>,
+    pub(crate) eraser: Eraser,
     history: Arc<History>,
     log_bytes_kept: u64,
     tasks: Mutex<Tasks>,
@@ -89,6 +90,7 @@ impl Checkpointer {
     pub(crate) fn new(index: Index, history: Arc<History>, log_bytes_kept: u64) -> Self {
         let tasks = Tasks { depends_on_readers: index.has_many_runs(), ..Tasks::default() };
         Self {
+            eraser: index.eraser.clone(),
             index: Mutex::new(Some(index)),
             history,
             log_bytes_kept,
@@ -109,6 +111,11 @@ impl Checkpointer {
         let mut tasks = self.tasks();
         (tasks.job, tasks.is_store_idle) = (Some((sealed, position)), is_store_idle);
         drop(tasks);
+        self.wakeup.notify_one();
+    }
+
+    pub(crate) fn request_compaction(&self) {
+        self.tasks().needs_compaction = true;
         self.wakeup.notify_one();
     }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     BackupError, Driver, EngineStats, OpenError, Options, backup,
-    batch::{NextState, Queued},
+    batch::{IdleTask, NextState, Queued},
     checkpointer::Checkpointer,
     committer::Committer,
     engine::Engine,
@@ -22,7 +22,7 @@ use crate::{
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, disk::Disk, within};
 use outrigger_keyspace::{
     CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status, Transaction,
-    Watch, sequencer, watch::Registry,
+    Watch, replica::Erasure, sequencer, watch::Registry,
 };
 use std::{fmt, path::Path, sync::Arc, thread, time::Duration};
 use tokio::sync::{oneshot, watch};
@@ -172,6 +172,29 @@ impl Local {
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.engine.shared.statistics.flushes()
+    }
+
+    /// The id of the store. A restored store has a new one.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        u128::from_be_bytes(self.engine.history.store_id()) as u64
+    }
+
+    /// Begins to remove from the files what was deleted or overwritten up to `revision`.
+    pub fn begin_erasure(&self, revision: u64) {
+        self.engine.checkpointer.eraser.begin(revision, &self.engine.history);
+    }
+
+    /// Requests the next step of that erasure, and returns how far it is.
+    #[must_use]
+    pub fn continue_erasure(&self) -> Erasure {
+        let progress = self.engine.checkpointer.eraser.progress(&self.engine.history);
+        match progress {
+            Erasure::InLog => self.engine.pipeline.request(IdleTask::Seal),
+            Erasure::InIndex => self.engine.checkpointer.request_compaction(),
+            Erasure::Done => {}
+        }
+        progress
     }
 
     /// The engine's statistics. Reads the sizes of its files.

@@ -20,8 +20,8 @@ use outrigger_kernel::{Mono, Wall, World, disk::Disk};
 use outrigger_keyspace::{
     Committed, Entry, ReadError, Value,
     replica::{
-        CommitIds, Expiry, LogPosition, Replacement, Replica, ReplicaLog, ReplicaMap, ReplicaStats,
-        ReplicaView,
+        CommitIds, Erasure, Expiry, LogPosition, Replacement, Replica, ReplicaLog, ReplicaMap,
+        ReplicaStats, ReplicaView,
     },
     sequencer::{Latest, Plan},
 };
@@ -239,6 +239,14 @@ impl ReplicaMap for Map {
             Err(IndexError::Full(_)) => Ok(false),
             Err(error) => Err(to_io(error)),
         }
+    }
+
+    fn begin_erasure(&self, revision: u64) {
+        self.index.eraser.begin(revision, &self.history);
+    }
+
+    fn erasure(&self) -> Erasure {
+        self.index.eraser.progress(&self.history)
     }
 
     fn replacement(self: Arc<Self>) -> Box<dyn Replacement> {

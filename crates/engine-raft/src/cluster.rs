@@ -146,6 +146,8 @@ pub struct Cluster {
     pub(crate) receiver: Mutex<Receiver>,
     /// The revision after which the next backup at this node begins; the maximum if there was none.
     pub(crate) backed_up: AtomicU64,
+    /// The commits up to this revision have data that was erased, so no backup gets them.
+    pub(crate) erased: AtomicU64,
     pub(crate) last_checkpoint: watch::Sender<Mono>,
     pub(crate) stop: CancellationToken,
     failure: OnceLock<String>,
@@ -205,6 +207,7 @@ impl Cluster {
             changing: Mutex::default(),
             receiver: Mutex::default(),
             backed_up: AtomicU64::new(u64::MAX),
+            erased: AtomicU64::new(0),
             last_checkpoint: watch::Sender::new(world.mono()),
             stop: CancellationToken::new(),
             failure: OnceLock::new(),
@@ -361,7 +364,7 @@ impl KeySpace for Cluster {
 
     fn commits_after(&self, revision: u64) -> Option<Commits> {
         self.keep_history_after(revision);
-        self.machine.log.commits(revision..self.machine.last().revision)
+        self.machine.log.commits(revision..self.machine.last().revision, self.erased_revision())
     }
 
     fn status(&self) -> Status {
@@ -382,9 +385,11 @@ impl KeySpace for Cluster {
                 (self.machine.view(), self.network.cluster, target.to_owned());
             let log = self.machine.log.clone();
             let backed_up = view.revision();
+            let erased = self.erased_revision();
             let backup = move || {
-                let since =
-                    |revision| log.commits(revision..view.revision())?.map(Result::ok).collect();
+                let since = |revision| {
+                    log.commits(revision..view.revision(), erased)?.map(Result::ok).collect()
+                };
                 Ok(view.backup(&target, cluster, &since))
             };
             let revision = self

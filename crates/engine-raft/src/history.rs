@@ -31,8 +31,11 @@ impl Ages {
 }
 
 impl Log {
-    /// The commits that lead from the first of `revisions` to their end, if all are in memory.
-    pub(crate) fn commits(&self, revisions: Range<u64>) -> Option<Commits> {
+    /// The commits that lead from the first of `revisions` to their end, if all are in memory and later than `erased`.
+    pub(crate) fn commits(&self, revisions: Range<u64>, erased: u64) -> Option<Commits> {
+        if revisions.start < erased {
+            return None;
+        }
         let state = self.state();
         let all = state.contents.entries.iter().filter_map(Entry::batch);
         let batches = Vec::from_iter(all.filter(|it| revisions.contains(&it.after)).cloned());
@@ -56,6 +59,10 @@ impl Log {
 }
 
 impl Cluster {
+    pub(crate) fn erased_revision(&self) -> u64 {
+        self.erased.load(Relaxed)
+    }
+
     pub(crate) fn keep_history_after(&self, revision: u64) {
         self.backed_up.store(revision, Relaxed);
     }

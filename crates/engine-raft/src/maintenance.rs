@@ -1,16 +1,35 @@
 //! Periodic work of a node: checkpoints and compaction, bounding the log in memory, and expiry while nothing is written.
 
 use crate::{Cluster, history::Ages, leadership::Route};
-use std::{io, sync::Arc, time::Duration};
+use outrigger_keyspace::replica::Erasure;
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// After this many ticks without an applied change, the changes in memory are checkpointed.
 const IDLE_TICKS: u32 = 100;
 /// So they are when the first of them is this many ticks old. Deletes free space only then, and heartbeats never pause.
 const AGE_TICKS_MAX: u32 = 300;
+/// And after this many while an erasure waits for the log.
+const ERASURE_TICKS: u32 = 3;
 /// Retry delay of a checkpoint that found the disk full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Cluster {
+    /// Begins to remove from this node's files what was deleted or overwritten up to `revision`, which the node has applied.
+    pub fn begin_erasure(&self, revision: u64) {
+        self.erased.store(revision, Ordering::Relaxed);
+        self.machine.map.begin_erasure(revision);
+    }
+
+    /// How far that erasure is.
+    #[must_use]
+    pub fn erasure(&self) -> Erasure {
+        self.machine.map.erasure()
+    }
+
     pub(crate) async fn maintain_disk(self: Arc<Self>) -> io::Result<()> {
         let machine = &self.machine;
         let (mut needs_compaction, mut idle_ticks, mut age_ticks, mut seen) = (true, 0, 0, 0);
@@ -24,11 +43,13 @@ impl Cluster {
             seen = bytes;
             let is_quiet = idle_ticks >= IDLE_TICKS || age_ticks >= AGE_TICKS_MAX;
             let logged = machine.log.state().recent_bytes;
-            if bytes.max(logged) >= self.options.checkpoint_bytes || is_quiet {
+            let erasure = machine.map.erasure();
+            let frees_log = erasure == Erasure::InLog && age_ticks >= ERASURE_TICKS;
+            if bytes.max(logged) >= self.options.checkpoint_bytes || is_quiet || frees_log {
                 self.write_checkpoint(is_quiet).await?;
                 self.last_checkpoint.send_replace(self.world.mono());
                 (needs_compaction, age_ticks) = (true, 0);
-            } else if needs_compaction {
+            } else if needs_compaction || erasure == Erasure::InIndex {
                 let map = Arc::clone(&machine.map);
                 needs_compaction = machine.blocking.run(move || map.compact()).await?;
             } else {

@@ -5,6 +5,7 @@
 //! bundle, so that every renewal brings the current roots.
 
 use crate::{Credentials, Refused, signing};
+use outrigger_kernel::namespace_or_default;
 use prost::Message;
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
@@ -103,7 +104,7 @@ impl KeyRequest {
         Err(Refused::OtherIdentity {
             expected: format!(
                 "the app {app_id} of the namespace {}",
-                crate::id::in_default(namespace)
+                namespace_or_default(namespace)
             ),
             found: credentials.identity().to_string(),
         })

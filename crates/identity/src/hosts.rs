@@ -6,12 +6,12 @@
 
 use crate::{
     AuthorityError, Refused,
-    authority::tables::{HOSTS, HostRow},
+    authority::tables::{BOUND_HOSTS, HOSTS, HostRow, all_hosts},
     id::check_segment,
     signing::random,
 };
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::{Direction, Level, Space, TransactError, Tx};
+use outrigger_keyspace::{Direction, Level, Space, Table, TransactError, Tx};
 use std::time::Duration;
 use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
@@ -19,6 +19,7 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 pub const HOST_TTL: (Duration, Duration) =
     (Duration::from_secs(10), Duration::from_secs(3_650 * 24 * 60 * 60));
 
+const BOUND_TO: char = '@';
 const SUBJECT_PREFIX: &str = "outrigger-host ";
 /// How long a credential stays in the list after its expiry.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -29,7 +30,7 @@ const CREDENTIALS_MAX: usize = 10_000;
 /// The right of one host to use a store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostCredential {
-    /// The name of the host.
+    /// The name of the host: `NAME`, or `NAME@NAMESPACE` if it is bound to a namespace.
     pub name: String,
     /// Random; tells the credentials of one name apart.
     pub id: u64,
@@ -43,6 +44,28 @@ impl HostCredential {
     pub fn of(der: &[u8]) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         Self::parse(certificate.subject().iter_common_name().next()?.as_str().ok()?)
+    }
+
+    /// The only namespace that the host may use, if it is bound to one.
+    #[must_use]
+    pub fn namespace(&self) -> Option<&str> {
+        Self::namespace_in(&self.name)
+    }
+
+    /// The namespace that credentials with this `name` are bound to.
+    #[must_use]
+    pub fn namespace_in(name: &str) -> Option<&str> {
+        name.split_once(BOUND_TO).map(|(_, namespace)| namespace)
+    }
+
+    /// The name of the credentials that bind `host` to `namespace`.
+    #[must_use]
+    pub fn bound_name(host: &str, namespace: &str) -> String {
+        format!("{host}{BOUND_TO}{namespace}")
+    }
+
+    fn table(&self) -> Table<(String, u64), HostRow> {
+        if self.namespace().is_some() { BOUND_HOSTS } else { HOSTS }
     }
 
     /// The common name of its certificates.
@@ -72,7 +95,7 @@ impl HostCredential {
         tx: &Tx,
         now: Wall,
     ) -> Result<(), TransactError<AuthorityError>> {
-        let checked = match tx.get(&HOSTS, &self.key()).await? {
+        let checked = match tx.get(&self.table(), &self.key()).await? {
             Some((row, _)) if row.revoked_ms == 0 => self.check_expiry(now),
             Some(_) => Err(Refused::HostRevoked(self.name.clone())),
             None => self.check_expiry(now).and(Err(Refused::HostUnknown(self.name.clone()))),
@@ -114,7 +137,7 @@ impl HostList {
     /// # Errors
     /// When the name is invalid, the list is full, or the store fails.
     pub async fn issue(&self, name: &str, ttl: Duration) -> Result<HostCredential, AuthorityError> {
-        check_segment(name)?;
+        name.splitn(2, BOUND_TO).try_for_each(check_segment)?;
         if self.read(Level::Linearizable).await?.len() >= CREDENTIALS_MAX {
             return Err(AuthorityError::TooManyHosts(CREDENTIALS_MAX));
         }
@@ -148,7 +171,9 @@ impl HostList {
     ) -> Result<Vec<HostEntry>, AuthorityError> {
         let mut entries = self.all().await?;
         entries.retain(|HostEntry { credential, .. }| {
-            credential.name == name && id.is_none_or(|id| id == credential.id)
+            let host = credential.name.split(BOUND_TO).next();
+            (credential.name == name || host == Some(name))
+                && id.is_none_or(|id| id == credential.id)
         });
         for entry in &mut entries {
             entry.revoked.get_or_insert(Wall(self.space.world().wall().0.max(1)));
@@ -168,11 +193,13 @@ impl HostList {
     pub(crate) async fn read(&self, level: Level) -> Result<Vec<HostEntry>, AuthorityError> {
         let read = async {
             let (snapshot, mut entries) = (self.space.snapshot(level).await?, Vec::new());
-            let mut range = HOSTS.range(&());
+            let mut range = all_hosts();
             loop {
                 let page = snapshot.scan(&range, 1_000, Direction::Forward).await?;
                 for entry in &page.entries {
-                    let (name, id) = HOSTS.decode_key(&entry.key)?;
+                    let (name, id) = HOSTS
+                        .decode_key(&entry.key)
+                        .or_else(|_| BOUND_HOSTS.decode_key(&entry.key))?;
                     let row = HOSTS.decode(entry.value.bytes.clone())?;
                     entries.push(HostEntry {
                         credential: HostCredential { name, id, expires: Wall(row.expires_ms) },
@@ -197,7 +224,12 @@ impl HostList {
                     expires_ms: credential.expires.0,
                     revoked_ms: revoked.map_or(0, |at| at.0),
                 };
-                tx.put(&HOSTS, &credential.key(), &row, Some(credential.expires.plus(RETENTION)));
+                tx.put(
+                    &credential.table(),
+                    &credential.key(),
+                    &row,
+                    Some(credential.expires.plus(RETENTION)),
+                );
                 if revoked.is_some() {
                     // A host that has filled the disk can still be revoked.
                     tx.making_room();

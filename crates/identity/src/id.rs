@@ -5,10 +5,9 @@
 
 use crate::Refused;
 use aws_lc_rs::digest::{SHA256, digest};
+use outrigger_kernel::namespace_or_default;
 use std::fmt;
 
-/// The namespace of apps that name none.
-const DEFAULT_NAMESPACE: &str = "default";
 /// The maximum length of the name of a trust domain, namespace or app.
 const NAME_BYTES_MAX: usize = 255;
 const SCHEME: &str = "spiffe://";
@@ -30,7 +29,7 @@ impl Identity {
     /// # Errors
     /// [`Refused::BadName`] when a name is not valid in a SPIFFE id.
     pub fn new(trust_domain: &str, namespace: &str, app_id: &str) -> Result<Self, Refused> {
-        let namespace = in_default(namespace);
+        let namespace = namespace_or_default(namespace);
         check_trust_domain(trust_domain)?;
         for name in [namespace, app_id] {
             check_segment(name)?;
@@ -77,7 +76,7 @@ impl Identity {
     /// Whether it is the app `app_id` of `namespace`, in whatever trust domain.
     #[must_use]
     pub fn is_app(&self, namespace: &str, app_id: &str) -> bool {
-        self.app_id == app_id && self.namespace == in_default(namespace)
+        self.app_id == app_id && self.namespace == namespace_or_default(namespace)
     }
 
     /// The host name by which a caller asks for the certificate of an app.
@@ -86,7 +85,8 @@ impl Identity {
     /// every host and unique for each app.
     #[must_use]
     pub fn server_name(namespace: &str, app_id: &str) -> String {
-        let hash = digest(&SHA256, [in_default(namespace), "/", app_id].concat().as_bytes());
+        let hash =
+            digest(&SHA256, [namespace_or_default(namespace), "/", app_id].concat().as_bytes());
         let hex: String = hash.as_ref()[..20].iter().map(|byte| format!("{byte:02x}")).collect();
         format!("{hex}.app.outrigger")
     }
@@ -102,10 +102,6 @@ impl fmt::Display for Identity {
 /// The SPIFFE id of the authority of a trust domain. No app can have it: an app's has more segments.
 pub(crate) fn of_authority(trust_domain: &str) -> String {
     format!("{SCHEME}{trust_domain}/ca")
-}
-
-pub(crate) fn in_default(namespace: &str) -> &str {
-    if namespace.is_empty() { DEFAULT_NAMESPACE } else { namespace }
 }
 
 pub(crate) fn check_trust_domain(name: &str) -> Result<(), Refused> {

@@ -8,11 +8,11 @@ use crate::{
     AuthorityError, HostCredential, HostList, Refused, Workload,
     authority::{
         Roots,
-        tables::{HOSTS, ROOTS},
+        tables::{ROOTS, all_hosts},
     },
 };
 use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_keyspace::{Level, Space, Tx};
+use outrigger_keyspace::{KeyRange, Level, Space, Tx};
 use rustls::pki_types::CertificateDer;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,6 +49,12 @@ impl Revocations {
         Arc::new(Self { list: HostList::new(space), known: watch::Sender::default() })
     }
 
+    /// The keys that a copy reads. The private keys of the roots are sealed with a key that is not in the store.
+    #[must_use]
+    pub fn ranges() -> [KeyRange; 2] {
+        [all_hosts(), ROOTS.range(&())]
+    }
+
     /// Reads the list once, from the local replica if there is one.
     ///
     /// # Errors
@@ -73,7 +79,7 @@ impl Revocations {
 
     /// Keeps the copy up to date. Never returns.
     pub async fn follow(self: Arc<Self>) {
-        let mut watch = self.list.space.watch(HOSTS.range(&()));
+        let mut watch = self.list.space.watch(all_hosts());
         loop {
             while self.refresh().await.is_err() {
                 self.list.space.world().sleep(PAUSE).await;

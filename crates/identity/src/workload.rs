@@ -4,13 +4,11 @@
 use crate::{
     HostCredential, Identity, Refused, RootStatus, SealKey, Trust, Usage,
     authority::tables::{ENROLLED, EnrolledRow},
-    fingerprint,
-    id::in_default,
-    tls,
+    fingerprint, tls,
     trust::{leaf_of, times_of},
 };
 use arc_swap::ArcSwap;
-use outrigger_kernel::{Deadline, Wall, World};
+use outrigger_kernel::{Deadline, Wall, World, namespace_or_default};
 use outrigger_keyspace::{Direction, Space, TransactError, Tx};
 use pem::{EncodeConfig, LineEnding, Pem};
 use rustls::{
@@ -297,7 +295,7 @@ impl Enrolments {
     /// # Errors
     /// When the store fails.
     pub async fn get(&self, namespace: &str, app_id: &str) -> Result<Option<Enrolled>, String> {
-        let key = (in_default(namespace).to_owned(), app_id.to_owned());
+        let key = (namespace_or_default(namespace).to_owned(), app_id.to_owned());
         let body = async |tx: Tx| {
             let row = tx.get(&ENROLLED, &key).await?;
             Ok::<_, TransactError<Refused>>(row.map(|(row, _)| row))

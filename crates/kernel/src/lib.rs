@@ -12,6 +12,7 @@
 //! This crate is not a collection of helpers. A type belongs here only when crates of three layers need it.
 #![forbid(unsafe_code)]
 
+mod app_name;
 mod deadline;
 mod deprecated;
 pub mod disk;
@@ -27,6 +28,7 @@ mod tokio_world;
 mod trace;
 mod world;
 
+pub use app_name::{AppName, DEFAULT_NAMESPACE, namespace_or_default, non_default_namespace};
 pub use deadline::{Deadline, Elapsed, within};
 pub use multiplexing::{is_multiplexed, multiplexed};
 pub use problem::{Kind, Problem};

@@ -251,6 +251,17 @@ pub enum CommitError {
     Unknown(String),
 }
 
+impl CommitError {
+    /// The refusal of a commit that depends on a read that has failed.
+    #[must_use]
+    pub fn unreadable(error: crate::ReadError) -> Self {
+        Self::Unavailable(match error {
+            crate::ReadError::Unavailable(why) => why,
+            damaged => damaged.to_string(),
+        })
+    }
+}
+
 #[cfg(test)]
 #[test]
 fn a_record_passes_as_a_delete_only_if_it_is_small_and_comes_with_a_range() {

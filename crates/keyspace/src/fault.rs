@@ -36,6 +36,9 @@ impl StoreFault {
     /// The prefix of the reason in [`StoreFault::Unavailable`] when a cluster has lost its majority.
     pub const NO_MAJORITY: &'static str = markers::NO_MAJORITY;
 
+    /// The prefix of the reason in [`StoreFault::Full`] when a namespace has reached its quota.
+    pub const OVER_QUOTA: &'static str = "over quota";
+
     /// Whether a cluster is unavailable because most of its voters do not respond.
     #[must_use]
     pub fn lacks_majority(&self) -> bool {

@@ -31,6 +31,7 @@ mod hashing;
 pub mod limits;
 pub mod memory;
 pub mod planted;
+mod prefixed;
 pub mod replica;
 pub mod sequencer;
 mod space;
@@ -49,5 +50,6 @@ pub use contract::{
 pub use deprecated::exam;
 pub use encoding::{Corrupt, KeyPart, KeyReader, KeyTuple};
 pub use fault::StoreFault;
+pub use prefixed::Prefixed;
 pub use space::{Hold, Space, TransactError, Tx};
 pub use table::{Record, Table};

@@ -65,6 +65,14 @@ pub trait ReplicaMap: Send + Sync {
     /// Does one step of compaction; returns whether there is more to do.
     fn compact(&self) -> io::Result<bool>;
 
+    /// Begins to remove from the files what was deleted or overwritten up to `revision`, which has been applied.
+    fn begin_erasure(&self, _revision: u64) {}
+
+    /// What that erasure still needs.
+    fn erasure(&self) -> Erasure {
+        Erasure::Done
+    }
+
     /// Starts building a map that will replace this map.
     fn replacement(self: Arc<Self>) -> Box<dyn Replacement>;
 
@@ -89,6 +97,17 @@ pub trait ReplicaMap: Send + Sync {
     fn lacks_log_room(&self, _bytes: usize, _may_use_reserve: bool) -> bool {
         false
     }
+}
+
+/// How far a storage is with removing deleted data from its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Erasure {
+    /// The log has old segments. Further writes and checkpoints release them.
+    InLog,
+    /// The index needs further steps of compaction.
+    InIndex,
+    /// Nothing is left, or nothing was asked for.
+    Done,
 }
 
 /// A map that is being received. Dropping it leaves nothing behind.

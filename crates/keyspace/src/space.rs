@@ -70,6 +70,21 @@ impl Space {
         Self { durability, ..self }
     }
 
+    /// This space as `view` shows it. Both know the same about outages and holds.
+    pub(crate) fn through(&self, view: Arc<dyn KeySpace>) -> Self {
+        self.availability.whole.get_or_init(|| Arc::clone(&self.engine));
+        Self { engine: view, ..self.clone() }
+    }
+
+    /// The whole store, of which this space may be [a part](crate::Prefixed).
+    #[must_use]
+    pub fn whole(&self) -> Self {
+        Self {
+            engine: Arc::clone(self.availability.whole.get().unwrap_or(&self.engine)),
+            ..self.clone()
+        }
+    }
+
     /// The durability of this space's commits.
     #[must_use]
     pub fn durability(&self) -> Durability {

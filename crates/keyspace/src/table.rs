@@ -39,6 +39,12 @@ impl<K: KeyTuple, V: Record> Table<K, V> {
         Self { number, shape: PhantomData }
     }
 
+    /// Its number.
+    #[must_use]
+    pub const fn number(&self) -> u16 {
+        self.number
+    }
+
     /// The stored key of `key`.
     #[must_use]
     pub fn key(&self, key: &K) -> Bytes {

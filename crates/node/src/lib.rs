@@ -22,6 +22,7 @@ mod components;
 mod console;
 mod deleted_folder;
 mod engines;
+mod home;
 pub mod identity;
 mod leftovers;
 mod listeners;
@@ -69,7 +70,7 @@ use outrigger_events::{
     api::{PubsubComponent, Subscriptions},
 };
 use outrigger_insight::HistorySize;
-use outrigger_kernel::{Deadline, World, markers::Marker};
+use outrigger_kernel::{DEFAULT_NAMESPACE, Deadline, World, markers::Marker};
 use outrigger_locks::api::LockComponent;
 use outrigger_resources::{Configuration, Issue, NameResolution, Tracing};
 use outrigger_server::{
@@ -171,14 +172,25 @@ pub struct ComponentSummary {
 }
 
 impl Node {
-    /// A node without apps. Opens nothing yet; see [`Node::open_store`].
+    /// A node without apps, for namespaces that are not isolated. Opens nothing yet; see [`Node::open_store`].
     pub fn open(
         settings: NodeSettings,
         environment: Environment,
         world: Arc<dyn World>,
         on_shutdown: OnShutdown,
     ) -> Arc<Self> {
-        let engines = Arc::new(Engines::new(&settings, world));
+        Self::open_in(&[DEFAULT_NAMESPACE], settings, environment, world, on_shutdown)
+    }
+
+    /// The same for apps in `namespaces`: one that is isolated, or any number that are not.
+    pub fn open_in(
+        namespaces: &[&str],
+        settings: NodeSettings,
+        environment: Environment,
+        world: Arc<dyn World>,
+        on_shutdown: OnShutdown,
+    ) -> Arc<Self> {
+        let engines = Arc::new(Engines::new(&settings, home::Home::new(namespaces), world));
         let world = engines.world();
         let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
         Arc::new(Self {
@@ -214,7 +226,7 @@ impl Node {
         &self.settings
     }
 
-    /// The embedded store.
+    /// The embedded store, as its apps see it.
     ///
     /// # Errors
     /// When it cannot be opened.
@@ -242,6 +254,10 @@ impl Node {
         self.directory.set_starting(true);
         self.engines.prepare().await;
         self.follow_hold().await;
+        if let Err(refusal) = self.follow_home().await {
+            self.close_store(self.settings.grace).await;
+            return Err(refusal.into());
+        }
         backups::Schedule::start(self)?;
         self.report_folder_role();
         let is_node = self.settings.cluster.asks_for_node()
@@ -320,6 +336,7 @@ impl Node {
         when_taken: WhenTaken,
     ) -> Result<Arc<Sidecar>, Failure> {
         self.notice(check::token_findings(&self.environment, &settings).iter().map(Notice::from));
+        Box::pin(self.check_home(&settings.namespace)).await?;
         let sidecar = Sidecar::start(self, settings, when_taken).await?;
         self.sidecars().push(Arc::clone(&sidecar));
         self.merge_endpoints();
@@ -338,6 +355,7 @@ impl Node {
             }
         }
         self.directory.set_starting(false);
+        self.notice_shared_ids();
     }
 
     /// The name of this process among those that share the data folder; empty where there is none.

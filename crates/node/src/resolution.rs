@@ -18,7 +18,7 @@ use outrigger_calls::{
     },
 };
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_kernel::{BoxFuture, World};
+use outrigger_kernel::{AppName, BoxFuture, World};
 use outrigger_resources::{Configuration, NameResolution, plain_value};
 use serde_json::{Map, Value};
 use std::{
@@ -302,7 +302,7 @@ struct FileApps {
 
 impl AppSources for FileApps {
     fn source(&self, app_id: &str, namespace: &str) -> Option<Arc<dyn Source>> {
-        let names = [format!("{app_id}.{namespace}"), app_id.to_owned()];
+        let names = [AppName::new(namespace, app_id).address(), app_id.to_owned()];
         Some(Arc::new(FileApp { apps: self.clone(), names, read: Mutex::default() }))
     }
 }

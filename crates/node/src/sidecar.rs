@@ -124,6 +124,7 @@ impl Sidecar {
             on_shutdown: Box::new(move |how| on_shutdown(index, how)),
         });
         host.metadata.introduce(settings.profile.clone());
+        host.part().get_or_init(|| node.engines.home.placement.subscribe());
         // Without the store, components that need it report the error.
         if let Ok(space) = node.engines.space(Backend::Engine) {
             BLOCKS.iter().for_each(|block| block.open(&host, &space));

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_resources::{Body, type_catalog::Block};
 use outrigger_state::{
@@ -168,7 +169,8 @@ impl Node {
         let (store, encryption) = (found.store.clone(), found.encryption.clone());
         built.notices.extend(hidden_actors(name, &store).await?);
         let prefix = found.prefix.start(&app.id, &app.namespace, name);
-        let actor_prefix = store.scope_prefix(&app.namespace, &app.id);
+        let actor_prefix =
+            found.scope_prefix(&built.components, AppName::new(&app.namespace, &app.id));
         Ok(OpenStateStore {
             store,
             encryption,

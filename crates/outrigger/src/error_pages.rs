@@ -273,6 +273,18 @@ const OURS: &[Code] = &[
         "Make the scenario and the check pass against `outrigger test-runtime` first. docs/concepts/simulate.md describes both.",
     ),
     page(
+        "OUTR-0048",
+        "a namespace cannot be used or changed that way",
+        "Its runtimes are still running, its data may be that of other namespaces too, or it was deleted, restored or is being created. As a warning: two namespaces that were never created share the data of an app.",
+        "Follow the message. `outrigger namespace list` shows the state of each, and docs/operate/namespaces.md explains them.",
+    ),
+    page(
+        "OUTR-0049",
+        "deleted data is not erased everywhere",
+        "A node of the cluster is down or has too little free space, a long backup still reads the old files, or the store is in PostgreSQL.",
+        "The request stays in force, and each node serves it as soon as it can. Run `outrigger compact` again to see that all have.",
+    ),
+    page(
         "OUTR-0070",
         "a bug",
         "Something happened that should be impossible.",

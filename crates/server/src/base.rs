@@ -8,6 +8,7 @@ use crate::{
     http::{openapi, route::Route},
     idempotency, metadata,
     metrics::{self, Sample},
+    ownership::{Owned, Ownership, StoredRow},
     policies,
     problems::{self, Apps, ListedProblem},
     registry, unsupported,
@@ -46,6 +47,10 @@ impl Block for Base {
             tables: Some(0x0b00..=0x0bff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_app("idempotency-keys", row.text()?))
     }
 
     fn open(&self, host: &Host, space: &Space) {

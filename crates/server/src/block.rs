@@ -7,12 +7,13 @@ use crate::{
     grpc::{Methods, Rpc},
     http::route::{Route, Table},
     metrics::{Declared, Sample},
+    ownership::{Owned, Owner, Ownership, StoredRow},
     problems::{Apps, ListedProblem},
     recovery::Recovery,
 };
 use outrigger_command::{CommandSet, failure::Failure};
 use outrigger_kernel::{BoxFuture, Deadline, Wall};
-use outrigger_keyspace::{Space, StoreFault};
+use outrigger_keyspace::{KeyRange, Space, StoreFault};
 use outrigger_proto::runtime::v1::GetMetadataResponse;
 use std::{
     collections::BTreeSet, fmt, future::ready, ops::RangeInclusive, sync::Arc, time::Duration,
@@ -129,6 +130,29 @@ pub trait Block: Sync {
     /// The requests under way have ended, or their time is up. The store is still open.
     fn closed<'a>(&self, _host: &'a Host) -> BoxFuture<'a, ()> {
         Box::pin(ready(()))
+    }
+
+    /// Whose a row of its tables is. By default nobody knows, so an operator is asked when a namespace is created.
+    ///
+    /// # Errors
+    /// If the row is damaged.
+    fn ownership(&self, _row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::new(self.describe().name, String::new(), Owner::Anyone))
+    }
+
+    /// The tables in which a new row is new data or new work, which a namespace at its quota is refused.
+    fn intake_tables(&self) -> Vec<u16> {
+        Vec::new()
+    }
+
+    /// The keys of the whole store that every runtime reads, also one that is bound to a namespace.
+    fn read_by_all(&self) -> Option<KeyRange> {
+        None
+    }
+
+    /// The keys of `namespace` that a runtime beyond its border reads in order to call its apps.
+    fn read_by_callers(&self, _namespace: &str) -> Option<KeyRange> {
+        None
     }
 
     /// Its part in a restore, if it has work that must not just go on.

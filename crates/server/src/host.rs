@@ -22,7 +22,7 @@ use http::HeaderMap;
 use outrigger_calls::{
     AppChannel, CallPolicy, Directory, Forwarding, Invoker, Opaque, RequestFilter,
 };
-use outrigger_kernel::{Wall, World};
+use outrigger_kernel::{AppName, Wall, World};
 use outrigger_resources::Configuration;
 use std::{
     fmt,
@@ -265,6 +265,12 @@ impl HostState {
         self.parts.cell()
     }
 
+    /// The app's id with its namespace.
+    #[must_use]
+    pub fn name(&self) -> AppName<'_> {
+        AppName::new(&self.namespace, &self.app_id)
+    }
+
     /// The name under which the app's data is stored.
     #[must_use]
     pub fn storage_name(&self) -> String {
@@ -275,10 +281,7 @@ impl HostState {
 /// The name under which the data of an app is stored.
 #[must_use]
 pub fn storage_name(namespace: &str, app_id: &str) -> String {
-    match namespace {
-        "" | "default" => app_id.to_owned(),
-        namespace => format!("{namespace}/{app_id}"),
-    }
+    AppName::new(namespace, app_id).storage_name()
 }
 
 impl Host {

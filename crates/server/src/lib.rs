@@ -45,6 +45,8 @@ mod listener;
 pub mod metadata;
 pub mod middleware;
 pub mod names;
+pub mod ownership;
+pub mod placement;
 pub mod policies;
 pub mod problems;
 mod queue;
@@ -72,7 +74,7 @@ pub use listener::{
     BodyMemory, BrowserRequests, Client, ClientRequests, DirectCallers, HOST_PING, Listener,
     REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, Upgrade,
     Upgrades, Upgrading, refuse_host, serve_browsers, serve_clients, serve_direct, serve_grpc,
-    serve_hosts, serve_http, serve_metrics, serve_peers,
+    serve_guest, serve_hosts, serve_http, serve_metrics, serve_peers,
 };
 pub use metadata::AppMetadata;
 pub use policies::{CallPolicies, ComponentPolicy};

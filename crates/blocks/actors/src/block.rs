@@ -12,6 +12,7 @@ use outrigger_proto::runtime::v1::{self as pb, actor_runtime::ActorRuntimeStatus
 use outrigger_server::{
     Block, Description, FoldedPath, FromStore, HealthWatch, Host,
     metrics::Sample,
+    ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
     registry::forward::local_hosts,
 };
@@ -36,6 +37,14 @@ impl Block for ActorsBlock {
             commands: Some(CommandSet::of::<Command>()),
             tables: Some(0x1200..=0x12ff),
         }
+    }
+
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::ownership::of(row)
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::REMINDERS.number()]
     }
 
     fn open(&self, host: &Host, space: &Space) {

@@ -32,6 +32,7 @@ mod block;
 mod command;
 mod hosting;
 mod metrics;
+mod ownership;
 mod ports;
 mod reminders;
 mod routing;

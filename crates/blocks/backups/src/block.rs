@@ -2,10 +2,11 @@
 
 use crate::tables::{self, RESTORE, STATUS, Status};
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{Space, StoreFault};
+use outrigger_keyspace::{KeyRange, Space, StoreFault};
 use outrigger_server::{
     Block, Description, FromStore, Host,
     metrics::{Declared, Sample},
+    ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem, Severity},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -16,6 +17,9 @@ const SCHEDULE_GONE_AFTER: Duration = Duration::from_secs(86_400);
 const OVERDUE_AFTER: Duration = Duration::from_secs(3_600);
 /// How much unfinished work of one kind is counted for an app.
 const COUNTED_MAX: usize = 100;
+
+/// What its tables begin with: the status, the hold, and the pins on payloads.
+const FIRST_TABLE_BYTE: u8 = 0x13;
 
 static GAUGES: [Declared; 2] = [
     Declared {
@@ -48,6 +52,14 @@ impl Block for BackupsBlock {
         }
     }
 
+    fn ownership(&self, _: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_store())
+    }
+
+    fn read_by_all(&self) -> Option<KeyRange> {
+        Some(KeyRange::prefix(vec![FIRST_TABLE_BYTE]))
+    }
+
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Store(space.clone()));
     }
@@ -60,8 +72,9 @@ impl Block for BackupsBlock {
         Box::pin(async {
             let Some(Store(space)) = host.part().get() else { return Ok(Vec::new()) };
             let mut problems = after_restore(host, space, apps).await?;
-            problems
-                .extend(tables::read(space, &STATUS).await?.and_then(|it| it.problem(space.now())));
+            problems.extend(
+                tables::read(&space.whole(), &STATUS).await?.and_then(|it| it.problem(space.now())),
+            );
             Ok(problems)
         })
     }
@@ -69,7 +82,7 @@ impl Block for BackupsBlock {
     fn gauges<'a>(&self, host: &'a Arc<Host>, _: &'a Apps) -> FromStore<'a, Sample> {
         Box::pin(async {
             let Some(Store(space)) = host.part().get() else { return Ok(Vec::new()) };
-            let status = tables::read(space, &STATUS).await?.unwrap_or_default();
+            let status = tables::read(&space.whole(), &STATUS).await?.unwrap_or_default();
             let now = space.now();
             let age = (status.good_ms > 0).then(|| now.since(Wall(status.good_ms)));
             let values = GAUGES.iter().zip([age, status.interval(now)]);
@@ -114,7 +127,9 @@ async fn after_restore(
     space: &Space,
     apps: &Apps,
 ) -> Result<Vec<ListedProblem>, StoreFault> {
-    let Some(restore) = tables::read(space, &RESTORE).await? else { return Ok(Vec::new()) };
+    let Some(restore) = tables::read(&space.whole(), &RESTORE).await? else {
+        return Ok(Vec::new());
+    };
     let mut counts = BTreeMap::<_, usize>::new();
     for recovery in Vec::from_iter(host.blocks.iter().filter_map(Block::recovery)) {
         for work in recovery.unfinished(space, COUNTED_MAX).await? {

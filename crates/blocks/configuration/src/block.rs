@@ -2,7 +2,11 @@
 
 use crate::{api, command::Command};
 use outrigger_command::CommandSet;
-use outrigger_server::{Block, Components, Description, Host, factory::Factory};
+use outrigger_server::{
+    Block, Components, Description, Host,
+    factory::Factory,
+    ownership::{Owned, Owner, Ownership, StoredRow},
+};
 use std::sync::Arc;
 
 /// The block of configuration and feature flags.
@@ -21,6 +25,14 @@ impl Block for ConfigurationBlock {
             tables: Some(0x0500..=0x05ff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::new("configuration", row.text()?, Owner::Anyone))
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::CURRENT.number()]
     }
 
     fn factories(&self) -> &'static [&'static dyn Factory] {

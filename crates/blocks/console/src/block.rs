@@ -6,6 +6,7 @@ use outrigger_keyspace::Space;
 use outrigger_server::{
     Block, Description, Host,
     http::{AdminAudit, Exchange, OperatorTokens, route::Role},
+    ownership::{Owned, Ownership, StoredRow},
 };
 
 /// The block of the console.
@@ -22,6 +23,10 @@ impl Block for ConsoleBlock {
             tables: Some(0x0a00..=0x0aff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, _: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_store())
     }
 
     fn open(&self, host: &Host, space: &Space) {

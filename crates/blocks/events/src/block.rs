@@ -1,6 +1,7 @@
 //! The description of the block, and its part in the life of an app.
 
 use crate::{
+    api::protections::Protections,
     api::{
         self, Pullers, Subscriptions,
         problems::{self, Findings},
@@ -16,6 +17,7 @@ use outrigger_server::{
     Block, Components, Description, FoldedPath, FromStore, HealthWatch, Host, Leftover, Queue,
     factory::Factory,
     metrics::Sample,
+    ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem},
 };
 use std::{sync::Arc, time::Duration};
@@ -36,6 +38,14 @@ impl Block for EventsBlock {
             commands: Some(CommandSet::of::<Command>()),
             tables: Some(0x0200..=0x02ff),
         }
+    }
+
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::ownership::of(row)
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::MESSAGES.number(), crate::tables::LATER.number()]
     }
 
     fn factories(&self) -> &'static [&'static dyn Factory] {
@@ -74,6 +84,9 @@ impl Block for EventsBlock {
     fn reload<'a>(&self, host: &'a Arc<Host>, is_attached: bool) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let components = host.components.load_full();
+            if let Some(Store(space)) = host.part().get() {
+                Protections::reload(host, space).await;
+            }
             api::leftovers::start_adoptions(host, &components);
             if let Some(subscriptions) = host.part::<Subscriptions>().get() {
                 subscriptions.update_streams(&components);
@@ -112,6 +125,13 @@ impl Block for EventsBlock {
         Box::pin(async move {
             tokio::join!(Subscriptions::of(host).stop(grace), Pullers::of(host).stop(grace));
         })
+    }
+
+    fn close<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
+        if let Some(protections) = host.part::<Arc<Protections>>().get() {
+            protections.stop.cancel();
+        }
+        Box::pin(async {})
     }
 
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {

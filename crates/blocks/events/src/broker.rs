@@ -111,6 +111,8 @@ pub(crate) struct Shared {
     pub(crate) known_topics: KnownTopics,
     /// The topics that hold streams; `None` until they have been read.
     pub(crate) kept_topics: ArcSwapOption<BTreeSet<String>>,
+    /// The stored protections, by topic.
+    pub(crate) protections: watch::Sender<BTreeMap<String, crate::tables::Protection>>,
     /// By app: the groups that end with this process.
     pub(crate) temporary_groups: watch::Sender<BTreeMap<String, String>>,
     /// By app: the group that its component names.
@@ -170,6 +172,7 @@ impl Broker {
             directory: Default::default(),
             known_topics: KnownTopics::default(),
             kept_topics: ArcSwapOption::empty(),
+            protections: watch::Sender::default(),
             temporary_groups: watch::Sender::default(),
             component_groups: Mutex::default(),
             retentions: Retentions::default(),

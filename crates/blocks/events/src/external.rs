@@ -15,6 +15,7 @@ mod deduplication;
 mod driver;
 pub(crate) mod held;
 mod messages;
+pub(crate) mod prefixed;
 
 pub use any::{AnyBroker, External, ForgetError};
 pub(crate) use dead_letters::Copies;

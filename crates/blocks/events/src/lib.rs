@@ -93,6 +93,7 @@ mod message;
 mod metrics;
 mod notice;
 mod once;
+mod ownership;
 mod publish;
 mod pull;
 mod relay;
@@ -107,6 +108,7 @@ mod survey;
 mod sweep;
 mod tables;
 mod text_search;
+mod topic_log;
 
 pub use block::EventsBlock;
 pub use broker::{Broker, BrokerSettings, KeepHandled};
@@ -124,12 +126,14 @@ pub use identity::EventIdentity;
 pub use kept::Handling;
 pub use member::{Connection, Peers, serve_member};
 pub use message::{NewMessage, Once, REPEATS};
+pub use ownership::ownership_of_topic;
 pub use pull::{Pulled, Puller};
 pub use relay::{Cipher, CipherError, Relay, StoredIn, forward};
 pub use replay::{GroupError, Place, Replayed};
 pub use stats::{DispatchStats, GroupStats, TopicStats};
 pub use subscription::{Batch, Left, SubscribeOptions, SubscriptionHandle};
 pub use tables::{id as message_id, parse_id as parse_message_id};
+pub use topic_log::TopicLog;
 
 #[cfg(test)]
 mod tests;

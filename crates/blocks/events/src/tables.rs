@@ -25,6 +25,7 @@
 //! | `0x0213` | broker, topic | [`Topic`]: none of its messages is deleted; see `kept.rs` |
 //! | `0x0214` | broker, group | [`TemporaryGroup`]: the group ends with a process; see `groups.rs` |
 //! | `0x0215` | broker, topic, partition, group | [`Claim`]: the one that the last replay has deleted |
+//! | `0x0216` | broker, topic | [`Protection`] |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
@@ -69,6 +70,32 @@ pub(crate) const TEMPORARY_GROUPS: Table<(String, String), TemporaryGroup> = Tab
 const ENDED_CLAIMS: Table<(String, String, u32, String), Claim> = Table::new(0x0215);
 const MEMBERS: Table<(String, String, u32, String), Members> = Table::new(0x0212);
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
+pub(crate) const PROTECTIONS: Table<(String, String), Protection> = Table::new(0x0216);
+
+/// The tables whose keys begin with a broker, a topic, a partition and a group.
+pub(crate) const OF_GROUPS: [u16; 7] = [
+    CURSORS.number(),
+    CLAIMS.number(),
+    ATTEMPTS.number(),
+    PARKED.number(),
+    MEMBERS.number(),
+    ENDED_CLAIMS.number(),
+    NOTICES.number(),
+];
+
+/// Who may use a protected topic.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Protection {
+    /// The storage name of the app whose component says so. No other app's component changes it.
+    #[prost(string, tag = "1")]
+    pub(crate) owner: String,
+    /// The ids of the apps that may publish.
+    #[prost(string, repeated, tag = "2")]
+    pub(crate) publishers: Vec<String>,
+    /// The ids of the apps that may subscribe.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) subscribers: Vec<String>,
+}
 
 /// The only partition so far.
 pub(crate) const PARTITION: u32 = 0;

@@ -4,7 +4,11 @@ use crate::{Gateway, api, command::Command, download, keys::Keys, metrics, table
 use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
-use outrigger_server::{Block, Description, Host, problems::ListedProblem};
+use outrigger_server::{
+    Block, Description, Host,
+    ownership::{Owned, Owner, Ownership, StoredRow},
+    problems::ListedProblem,
+};
 use std::{
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
@@ -47,6 +51,14 @@ impl Block for GatewayBlock {
             tables: Some(0x1000..=0x10ff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        let name = row.text()?;
+        if row.table == crate::tables::KEYS.number() {
+            return Ok(Ownership::new("api-keys", name.clone(), Owner::Namespace(name)));
+        }
+        Ok(Ownership::of_app("gateway", name))
     }
 
     fn open(&self, host: &Host, space: &Space) {

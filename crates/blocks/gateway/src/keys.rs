@@ -7,7 +7,7 @@ use crate::{
 };
 use arc_swap::ArcSwapOption;
 use aws_lc_rs::digest::{SHA256, digest};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, namespace_or_default};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_server::{
     Host,
@@ -41,7 +41,7 @@ pub(crate) fn fault(failure: StoreFault) -> Fault {
 
 impl Keys {
     pub(crate) fn new(space: &Space, namespace: &str) -> Arc<Self> {
-        let namespace = (if namespace.is_empty() { "default" } else { namespace }.to_owned(),);
+        let namespace = (namespace_or_default(namespace).to_owned(),);
         Arc::new(Self { space: space.clone(), namespace, known: ArcSwapOption::empty() })
     }
 

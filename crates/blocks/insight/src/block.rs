@@ -15,6 +15,7 @@ use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Description, Fault, FromStore, Host,
     metrics::Sample,
+    ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, Severity, most_urgent},
     registry::forward::other_processes,
 };
@@ -100,6 +101,10 @@ impl Block for InsightBlock {
             tables: Some(0x0900..=0x09ff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::ownership::of(row)
     }
 
     fn open(&self, host: &Host, space: &Space) {

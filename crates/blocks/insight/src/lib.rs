@@ -31,6 +31,7 @@ mod failing;
 mod flow;
 mod history;
 mod metrics;
+mod ownership;
 mod recorder;
 mod review;
 mod slo;

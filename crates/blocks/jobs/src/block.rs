@@ -7,6 +7,7 @@ use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Description, FoldedPath, FromStore, HealthWatch, Host,
     calls::presence::unless_on_standby,
+    ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
 };
 use outrigger_work::{Drain, RETRY_DELAY};
@@ -35,6 +36,14 @@ impl Block for JobsBlock {
             tables: Some(0x0700..=0x07ff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_app("jobs", row.text()?))
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::JOBS.number()]
     }
 
     fn open(&self, host: &Host, space: &Space) {

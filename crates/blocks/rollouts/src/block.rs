@@ -3,10 +3,11 @@
 use crate::{api, command::Command, follow::Follower, store::Rollouts, tables::Phase};
 use outrigger_command::CommandSet;
 use outrigger_kernel::{BoxFuture, Wall};
-use outrigger_keyspace::Space;
+use outrigger_keyspace::{KeyRange, Space};
 use outrigger_server::{
     Block, Description, FromStore, Host,
     calls::presence::StandbyKnown,
+    ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem, Severity},
     storage_name,
 };
@@ -35,6 +36,15 @@ impl Block for RolloutsBlock {
             tables: Some(0x1100..=0x11ff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        let namespace = row.text()?;
+        Ok(Ownership::of_app("rollouts", storage_name(&namespace, &row.text()?)))
+    }
+
+    fn read_by_callers(&self, namespace: &str) -> Option<KeyRange> {
+        Some(crate::store::of_namespace(namespace))
     }
 
     fn open(&self, host: &Host, space: &Space) {

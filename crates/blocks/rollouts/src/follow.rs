@@ -6,9 +6,9 @@ use crate::{
     tally::Tally,
 };
 use outrigger_calls::WorkKind;
-use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_kernel::{AppName, Deadline, Mono, namespace_or_default, within};
 use outrigger_keyspace::StoreFault;
-use outrigger_server::Host;
+use outrigger_server::{Host, placement::Placement};
 use outrigger_work::until_done;
 use outrigger_workflow::Workflows;
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -24,7 +24,7 @@ const STEADY_AFTER: Duration = Duration::from_secs(15);
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
 pub(crate) fn app_of(namespace: &str, id: &str) -> App {
-    (if namespace.is_empty() { "default" } else { namespace }.to_owned(), id.to_owned())
+    (namespace_or_default(namespace).to_owned(), id.to_owned())
 }
 
 /// The version of each registered instance of `app` and whether it is ready; `None` while this runtime has not read the registry.
@@ -87,9 +87,13 @@ impl Follower {
     /// Reads all rollouts, and puts them in force here.
     pub(crate) async fn read(&self) -> Result<(), StoreFault> {
         self.introduce_itself().await?;
-        let (all, revision) = self.rollouts.all().await?;
+        let (mut all, revision) = self.rollouts.all().await?;
+        let neighbours = Placement::of(&self.host).borrow().neighbours.clone();
+        for neighbour in &neighbours {
+            all.extend(crate::store::of_neighbour(neighbour).await?);
+        }
         let had_work = |(namespace, id): &App, rollout: &Rollout| {
-            let split = self.host.directory.split(&format!("{id}.{namespace}"));
+            let split = self.host.directory.split(&AppName::new(namespace, id).address());
             split.is_some_and(|it| !it.losers.contains(&rollout.version))
         };
         let gone_back: Vec<_> = all
@@ -130,8 +134,16 @@ impl Follower {
         let (world, mut changes) = (&*self.host.world, self.rollouts.0.watch(ROLLOUTS.range(&())));
         let reading = async {
             loop {
+                let beyond_border = Placement::watch_neighbours(
+                    Placement::of(&self.host),
+                    crate::store::of_namespace,
+                );
                 until_done(world, "rollouts", || self.read()).await;
-                changes.changed().await;
+                tokio::select! {
+                    biased;
+                    _ = changes.changed() => {}
+                    () = beyond_border => {}
+                }
             }
         };
         tokio::select! {

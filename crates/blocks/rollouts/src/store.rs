@@ -7,8 +7,8 @@ use crate::{
     tables::{App, REPORTS, ROLLOUTS, Report, Rollout},
 };
 use outrigger_kernel::Deadline;
-use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
-use outrigger_server::{Host, errors::Fault};
+use outrigger_keyspace::{KeyRange, Level, Space, StoreFault, TransactError, Tx, Write};
+use outrigger_server::{Host, errors::Fault, placement::Neighbour};
 use outrigger_work::Scan;
 use std::time::Duration;
 
@@ -20,6 +20,18 @@ pub(crate) struct Rollouts(pub(crate) Space);
 pub(crate) fn fault(failure: StoreFault) -> Fault {
     Fault::new(&codes::STORE, format!("the rollouts cannot be reached: {failure}"))
         .of_store(&failure)
+}
+
+/// The rollouts of the apps of `namespace`.
+pub(crate) fn of_namespace(namespace: &str) -> KeyRange {
+    ROLLOUTS.range(&(namespace.to_owned(),))
+}
+
+/// The rollouts beyond the border that calls have to follow.
+pub(crate) async fn of_neighbour(neighbour: &Neighbour) -> Result<Vec<(App, Rollout)>, StoreFault> {
+    let snapshot = neighbour.space.snapshot(Level::Linearizable).await?;
+    let rows = Scan::new(&*snapshot, &ROLLOUTS, of_namespace(&neighbour.namespace)).rows().await?;
+    Ok(rows.into_iter().map(|row| (row.key, row.value)).collect())
 }
 
 impl Rollouts {

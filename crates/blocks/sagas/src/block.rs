@@ -10,6 +10,7 @@ use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Block, Description, FromStore, Host,
+    ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem},
     recovery::Recovery,
 };
@@ -32,6 +33,10 @@ impl Block for SagasBlock {
             tables: Some(0x0c00..=0x0cff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_app("workflows", row.text()?))
     }
 
     fn open(&self, host: &Host, space: &Space) {

@@ -13,6 +13,7 @@ use outrigger_server::{
     Block, Component, Description, Host,
     clock::instant,
     factory::Factory,
+    ownership::{Mobility, Owned, Owner, Ownership, StoredRow},
     problems::{ListedProblem, Severity, command_line},
 };
 use outrigger_state::{Store, api::factory::StoreFactory};
@@ -262,6 +263,14 @@ impl Block for SitesBlock {
             tables: Some(0x0f00..=0x0fff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::new("site", row.text()?, Owner::Anyone).with(Mobility::Fixed))
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::VERSIONS.number()]
     }
 
     fn factories(&self) -> &'static [&'static dyn Factory] {

@@ -15,6 +15,7 @@ use outrigger_server::{
     Block, Components, Description, FromStore, Host, Leftover, Queue,
     factory::{Assembly, Factory},
     metrics::Sample,
+    ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem},
 };
 use std::sync::Arc;
@@ -35,6 +36,18 @@ impl Block for StateBlock {
             tables: Some(0x0100..=0x01ff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::ownership::of(row)
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![
+            crate::tables::ENTRIES.number(),
+            crate::tables::COUNTERS.number(),
+            crate::tables::PENDING.number(),
+        ]
     }
 
     fn factories(&self) -> &'static [&'static dyn Factory] {

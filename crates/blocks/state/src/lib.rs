@@ -67,6 +67,7 @@ mod guard;
 mod hot_keys;
 mod list;
 mod metrics;
+mod ownership;
 mod query;
 mod read;
 mod store;

@@ -2,7 +2,10 @@
 
 use crate::{api, command::Command};
 use outrigger_command::CommandSet;
-use outrigger_server::{Block, Description};
+use outrigger_server::{
+    Block, Description,
+    ownership::{Owned, StoredRow},
+};
 
 /// The block of event streams.
 #[derive(Debug)]
@@ -18,5 +21,10 @@ impl Block for StreamsBlock {
             tables: Some(0x0e00..=0x0eff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        let broker = row.text()?;
+        Ok(outrigger_events::ownership_of_topic(&broker, &row.text()?))
     }
 }

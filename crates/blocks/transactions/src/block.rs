@@ -6,6 +6,7 @@ use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Description, FromStore, Host,
+    ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem},
     recovery::Recovery,
 };
@@ -30,6 +31,14 @@ impl Block for TransactionsBlock {
             tables: Some(0x0d00..=0x0dff),
             ..Description::default()
         }
+    }
+
+    fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
+        Ok(Ownership::of_app("transactions", row.text()?))
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::TRANSACTIONS.number()]
     }
 
     fn open(&self, host: &Host, space: &Space) {

@@ -13,7 +13,7 @@ use crate::{
     hub::{Hub, Workflows},
     tables::{Grant, Instance, POLICIES, Policy, put},
 };
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{AppName, Deadline, within};
 use outrigger_keyspace::{Level, StoreFault, Write};
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use outrigger_resources::{WorkflowAccessPolicy, spellings::Glob};
@@ -342,5 +342,5 @@ impl Hub {
 
 /// The id of an app without its namespace.
 fn id_of(app: &str) -> &str {
-    app.rsplit_once('/').map_or(app, |(_, id)| id)
+    AppName::from_storage_name(app).id()
 }

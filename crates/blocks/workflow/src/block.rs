@@ -9,6 +9,7 @@ use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::{
     Block, Description, FromStore, Host,
     metrics::Sample,
+    ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
     recovery::Recovery,
 };
@@ -30,6 +31,14 @@ impl Block for WorkflowBlock {
             commands: Some(CommandSet::of::<Command>()),
             tables: Some(0x0600..=0x06ff),
         }
+    }
+
+    fn ownership(&self, row: StoredRow<'_>) -> Owned {
+        crate::row_owners::of(row)
+    }
+
+    fn intake_tables(&self) -> Vec<u16> {
+        vec![crate::tables::INSTANCES.number()]
     }
 
     fn open(&self, host: &Host, space: &Space) {

@@ -61,6 +61,7 @@ mod read;
 mod refusal;
 mod rerun;
 pub mod restored;
+mod row_owners;
 mod runner;
 mod stuck;
 mod tables;

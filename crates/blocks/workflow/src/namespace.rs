@@ -3,21 +3,17 @@
 //! An app is stored as `namespace/id`, or as `id` in the default namespace.
 
 use crate::error::WorkflowError;
+use outrigger_kernel::AppName;
 use outrigger_proto::workflows::TaskRouter;
-
-const DEFAULT: &str = "default";
 
 /// The stored name of the app that the app `own` calls `id`.
 pub(crate) fn resolve(own: &str, id: &str) -> Result<String, WorkflowError> {
-    let namespace = own.split_once('/').map_or(DEFAULT, |(namespace, _)| namespace);
+    let namespace = AppName::from_storage_name(own).namespace();
     let (named, app) = id.split_once('/').unwrap_or((namespace, id));
-    match namespace {
-        _ if named != namespace || app.contains('/') => {
-            Err(WorkflowError::Namespace(id.to_owned()))
-        }
-        DEFAULT => Ok(app.to_owned()),
-        _ => Ok(format!("{namespace}/{app}")),
+    if named != namespace || app.contains('/') {
+        return Err(WorkflowError::Namespace(id.to_owned()));
     }
+    Ok(AppName::new(namespace, app).storage_name())
 }
 
 /// The stored name of the app that `router` leads to; `None` if that is `own`.

@@ -7,6 +7,7 @@
 //! Read on every call and written when something starts or stops, so readers take a snapshot without a lock and writers
 //! replace it whole.
 
+mod border;
 mod cells;
 mod channel;
 mod lookup;
@@ -17,6 +18,7 @@ mod runtimes;
 mod table;
 mod target;
 
+pub use border::{Border, CallGrant, ProvenNamespace};
 pub use cells::Cells;
 pub(crate) use channel::OwedFilter;
 pub use channel::{
@@ -52,6 +54,7 @@ pub struct Directory {
     /// Given to `Instances`, so that a retry can look the app up again.
     own: Weak<Self>,
     table: ArcSwap<Table>,
+    border: ArcSwap<Border>,
     registered: Mutex<Registered>,
     /// Boxed, because `ArcSwap` needs a sized type.
     connector: ArcSwapOption<Box<dyn PeerConnector>>,

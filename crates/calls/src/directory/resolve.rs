@@ -1,16 +1,13 @@
 //! Resolves the address of a call (app id, endpoint name or URL) to its target.
 
-use super::{Base, Directory, Instances, Target, table::Table};
+use super::{Base, Directory, Instances, Target, border::without_grant, table::Table};
 use crate::CallError;
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, Deadline, namespace_or_default};
 use percent_encoding::percent_decode_str;
 use std::{
     borrow::Cow,
     sync::{Arc, atomic::Ordering::Relaxed},
 };
-
-/// The namespace of apps that name none.
-const DEFAULT: &str = "default";
 
 impl Directory {
     /// Resolves `address` (an app id, `id.namespace`, an endpoint's name, or a URL, percent-encoded or not) for a
@@ -27,19 +24,24 @@ impl Directory {
         if let Some(endpoint) = table.endpoints.get(&*name) {
             return Ok(Target::Endpoint(Arc::clone(endpoint)));
         }
-        let (app, namespace) = name.split_once('.').unwrap_or((&name, namespace));
-        if namespace.contains('.') {
+        let app = AppName::from_address(&name, namespace);
+        if app.namespace().contains('.') {
             let reason = "an app id has at most one '.', in front of its namespace";
             return Err(CallError::BadTarget { target: address.to_owned(), reason });
         }
-        let found = table.app(&key(app, namespace));
-        found.map(|app| Target::App(Arc::clone(app))).ok_or_else(|| not_found(app, namespace))
+        if !app.is_in(namespace) && !self.border.load().allows(namespace, app) {
+            return Err(without_grant(namespace, app));
+        }
+        let found = table.app(&app.address());
+        found
+            .map(|app| Target::App(Arc::clone(app)))
+            .ok_or_else(|| not_found(app.id(), app.namespace()))
     }
 
     /// Like [`Directory::resolve`], but also looks the app up on other hosts with the resolver of
     /// [`Directory::set_lookup`]. The first call waits for the first lookup, until `deadline`, unless the app also has
     /// an instance on this machine. As a last resort, an id without a namespace matches an app of this machine in any
-    /// namespace.
+    /// namespace on this side of the [border](super::Border).
     ///
     /// # Errors
     /// As `resolve`, and [`CallError::Unresolved`] or [`CallError::NoRouteToPeer`] when the lookup fails.
@@ -58,7 +60,9 @@ impl Directory {
                 | CallError::NoRouteToPeer { .. })
         );
         // An address with a dot names its namespace and matches nothing here, since no app id has a dot.
-        let elsewhere = is_unknown.then(|| self.table.load().of_any_namespace(address).cloned());
+        let is_near = |other: &str| !self.is_across_border(namespace, AppName::new(other, address));
+        let elsewhere =
+            is_unknown.then(|| self.table.load().of_any_namespace(address, is_near).cloned());
         match (elsewhere.flatten(), found) {
             (Some(app), _) => Ok(Target::App(app)),
             (_, Err(CallError::NotFound { app, namespace })) if self.lacks_peers.load(Relaxed) => {
@@ -77,7 +81,7 @@ impl Directory {
             Err(CallError::NotFound { app, namespace }) => (&**app, &**namespace),
             _ => return Ok(()),
         };
-        let (app, namespace) = (app.to_owned(), named(namespace).to_owned());
+        let (app, namespace) = (app.to_owned(), namespace_or_default(namespace).to_owned());
         Err(CallError::Unresolved { app, namespace, reason: String::clone(reason) })
     }
 
@@ -98,7 +102,7 @@ impl Directory {
             _ => return known,
         };
         let Some(lookup) = self.lookup.load_full() else { return known };
-        let (key, own_namespace) = (key(app, own_namespace), named(own_namespace));
+        let (key, own_namespace) = (key(app, own_namespace), namespace_or_default(own_namespace));
         let Some(resolved) = lookup.resolve(self, &key, app, own_namespace) else { return known };
         if matches!(&known, Ok(Target::App(app)) if !app.channels().is_empty()) {
             return known;
@@ -134,27 +138,31 @@ impl Table {
     }
 
     /// An app of this machine in any namespace: the default namespace first, then alphabetically.
-    fn of_any_namespace(&self, app_id: &str) -> Option<&Arc<Instances>> {
-        let is_here = |app: &&Arc<Instances>| app.app_id() == app_id && app.is_of_this_machine();
+    fn of_any_namespace(
+        &self,
+        app_id: &str,
+        is_near: impl Fn(&str) -> bool,
+    ) -> Option<&Arc<Instances>> {
+        let is_here = |app: &&Arc<Instances>| {
+            app.app_id() == app_id && app.is_of_this_machine() && is_near(app.namespace())
+        };
         let order = |app: &&Arc<Instances>| {
-            (app.channels().is_empty(), !app.is_of(DEFAULT), app.namespace().to_owned())
+            (app.channels().is_empty(), !app.is_of(DEFAULT_NAMESPACE), app.namespace().to_owned())
         };
         self.apps.values().chain(self.absent.values()).filter(is_here).min_by_key(order)
     }
 }
 
 pub(super) fn not_found(app: &str, namespace: &str) -> CallError {
-    CallError::NotFound { app: app.to_owned(), namespace: named(namespace).to_owned() }
+    CallError::NotFound {
+        app: app.to_owned(),
+        namespace: namespace_or_default(namespace).to_owned(),
+    }
 }
 
 /// The key `id.namespace`. An app without a namespace is in `default`, and can be called by that full name.
 pub(crate) fn key(app_id: &str, namespace: &str) -> String {
-    [app_id, ".", named(namespace)].concat()
-}
-
-/// The namespace, or `default` if it is empty.
-pub(super) fn named(namespace: &str) -> &str {
-    if namespace.is_empty() { DEFAULT } else { namespace }
+    AppName::new(namespace, app_id).address()
 }
 
 /// A parsed address; the target need not exist.

@@ -1,12 +1,12 @@
 //! Invocation targets (an app, a named HTTP endpoint or a URL), and the round-robin choice among the instances of an app.
 
-use super::{Directory, Requirements, lookup::ResolvedApp, resolve::named};
+use super::{Directory, Requirements, lookup::ResolvedApp};
 use crate::{
     AppChannel, AppProtocol, BadPath, CallError, ClientTls, External, http_client::Outgoing,
     opaque::Opaque,
 };
 use http::{HeaderName, HeaderValue, Uri};
-use outrigger_kernel::Mono;
+use outrigger_kernel::{AppName, Mono};
 use outrigger_resilience::{rollout::Split, sticky_score};
 use std::{
     borrow::Cow,
@@ -227,7 +227,7 @@ impl Instances {
     /// Whether the app is in this namespace. An app that names none is in `default`.
     #[must_use]
     pub fn is_of(&self, namespace: &str) -> bool {
-        named(&self.namespace) == named(namespace)
+        AppName::new(&self.namespace, self.app_id()).is_in(namespace)
     }
 
     /// One channel per instance, healthy or not; those of this process first.

@@ -1,6 +1,7 @@
 //! Discovery sources for apps: a static list, or a DNS name made from the app's id.
 
 use super::{DnsClient, DnsSource, Endpoint, EndpointAddress, FixedList, MergedSources, Source};
+use outrigger_kernel::AppName;
 use std::{collections::HashMap, fmt, sync::Arc};
 
 /// Provides the discovery source for each app.
@@ -49,7 +50,10 @@ const HOSTS_MAX: usize = 64;
 
 impl AppSources for ListedApps {
     fn source(&self, app_id: &str, namespace: &str) -> Option<Arc<dyn Source>> {
-        self.0.get(&format!("{app_id}.{namespace}")).or_else(|| self.0.get(app_id)).cloned()
+        self.0
+            .get(&AppName::new(namespace, app_id).address())
+            .or_else(|| self.0.get(app_id))
+            .cloned()
     }
 }
 

@@ -35,7 +35,7 @@ use crate::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use outrigger_kernel::{
-    BoxFuture, Deadline, Kind, Mono, Wall, World,
+    AppName, BoxFuture, Deadline, Kind, Mono, Wall, World,
     logical::{self, HybridStamp},
 };
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
@@ -352,6 +352,8 @@ impl Relay {
                     (caller, parts(headers, &OPERATION)?.map(|[operation]| operation))
                 }
             };
+            let callee = AppName::new(&namespace, &app_id);
+            self.directory.check_border(head.extensions.get(), caller.as_ref(), callee)?;
             if app_id.is_empty() {
                 return self.directory.answer_runtime(head.uri.path(), body).await;
             } else if headers.contains_key(PROTOCOL) {

@@ -14,7 +14,17 @@ pub(super) const TABLES: &[Table] = &[
     },
     Table { title: "Every state store", types: "state.*", keys: STATE },
     Table { title: "Every broker", types: "pubsub.*", keys: PUBSUB },
-    Table { title: "Every lock store", types: "lock.*", keys: &[KEY_PREFIX] },
+    Table {
+        title: "Every lock store",
+        types: "lock.*",
+        keys: &[
+            KEY_PREFIX,
+            used(
+                "namespaceScoped",
+                "whether `keyPrefix: namespace` stands for the namespace and the app, in an external system",
+            ),
+        ],
+    },
     Table {
         title: "Every binding",
         types: "bindings.*",
@@ -48,6 +58,10 @@ const STATE: &[MetadataKey] = &[
     ),
     used("adopts", "the former component whose outbox events or pending writes it passes on"),
     embedded("durability", "`flush` (the default) or `relaxed`"),
+    used(
+        "namespaceScoped",
+        "whether the keys of actors in an external system have the namespace in front",
+    ),
     used("actorStateStore", "whether actors keep their state here, and not in `statestore`"),
     no_effect(
         "outboxPubsub outboxDiscardWhenMissingState",
@@ -63,6 +77,11 @@ const PUBSUB: &[MetadataKey] = &[
     used("consumerID", "the consumer group; the app id by default"),
     used("publishingScopes subscriptionScopes", "which app may use which topics"),
     used("allowedTopics protectedTopics", "the only topics there are, and those that need a scope"),
+    embedded(
+        "storeProtections",
+        "whether `protectedTopics` binds apps with other files too; true in an isolated namespace",
+    ),
+    used("namespaceScoped", "whether topics in an external system have the namespace in front"),
     used("maxInFlight", "how many events of a subscription the app handles at a time"),
     used("adopts", "the former broker whose delayed events it publishes"),
     used("deduplicationWindow", "how long message ids are remembered"),

@@ -160,6 +160,12 @@ pub struct Locks {
 }
 
 impl Locks {
+    /// The store and the name of a lock, if `key` is that of one of its holders.
+    #[must_use]
+    pub fn held_lock(key: &[u8]) -> Option<(String, String)> {
+        HOLDERS.decode_key(key).ok().map(|(store, resource, ..)| (store, resource))
+    }
+
     /// The locks of the store `store` in `space`. Processes that use the same space and name share them.
     #[must_use]
     pub fn new(space: Space, store: &str) -> Self {

@@ -15,7 +15,7 @@ use outrigger_keyspace::{
     Direction, KeyRange, Level, Page, Snapshot, Space, StoreFault, TransactError, Tx, Watch,
 };
 use std::{collections::BTreeMap, time::Duration};
-use tables::{APPS, AppRow, INSTANCES, InstanceRow, STARTS, StartsRow, watched_range};
+use tables::{APPS, AppRow, INSTANCES, InstanceRow, KNOWN_APPS, STARTS, StartsRow, watched_range};
 
 /// How long a transaction is retried after conflicts.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -129,6 +129,7 @@ impl Registry {
                 incarnation,
                 direct_address: instance.direct_address.clone(),
                 node: instance.node.clone(),
+                isolates: true,
             };
             if known.as_ref() != Some(&row) {
                 tx.put(&INSTANCES, &key, &row, None);
@@ -137,6 +138,7 @@ impl Registry {
             for (key, row) in &wanted {
                 if hosted.remove(key).as_ref() != Some(row) {
                     tx.put(&APPS, key, row, None);
+                    tx.put(&KNOWN_APPS, &(key.1.clone(), key.2.clone()), &(), None);
                 }
             }
             hosted.keys().for_each(|key| tx.delete(&APPS, key));
@@ -180,8 +182,16 @@ impl Registry {
         for entry in rows(&*snapshot, INSTANCES.range(&())).await? {
             let (id,) = INSTANCES.decode_key(&entry.key)?;
             let row = INSTANCES.decode(entry.value.bytes)?;
-            let InstanceRow { pid, address, since_ms, version, incarnation, direct_address, node } =
-                row;
+            let InstanceRow {
+                pid,
+                address,
+                since_ms,
+                version,
+                incarnation,
+                direct_address,
+                node,
+                ..
+            } = row;
             let instance =
                 Instance { id: id.clone(), pid, address, since_ms, version, direct_address, node };
             let revision = entry.value.revision;
@@ -196,6 +206,44 @@ impl Registry {
             }
         }
         Ok(processes.into_values().collect())
+    }
+
+    /// The ids of the processes whose release does not keep created namespaces apart.
+    ///
+    /// # Errors
+    /// As [`Self::processes`].
+    pub async fn without_isolation(&self) -> Result<Vec<String>, RegistryError> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let mut ids = Vec::new();
+        for entry in rows(&*snapshot, INSTANCES.range(&())).await? {
+            if !INSTANCES.decode(entry.value.bytes)?.isolates {
+                ids.push(INSTANCES.decode_key(&entry.key)?.0);
+            }
+        }
+        Ok(ids)
+    }
+
+    /// Whether every app that has ever run has a row that [`Self::known_app`] reads.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn knows_all_apps(snapshot: &dyn Snapshot) -> Result<bool, StoreFault> {
+        let Some(starts) = snapshot.get(&STARTS.key(&(String::new(),))).await? else {
+            return Ok(true);
+        };
+        Ok(STARTS.decode(starts.bytes)?.knows_all_apps)
+    }
+
+    /// The namespace and the id of an app, if `key` records that it has run.
+    #[must_use]
+    pub fn known_app(key: &[u8]) -> Option<(String, String)> {
+        KNOWN_APPS.decode_key(key).ok()
+    }
+
+    /// The keys that [`Self::processes`] and [`Self::watch`] read.
+    #[must_use]
+    pub fn range() -> KeyRange {
+        watched_range()
     }
 
     /// A watch that fires when processes register, leave, or change their apps.
@@ -217,9 +265,11 @@ impl Registry {
 
 async fn next_incarnation(tx: &Tx) -> Result<u64, TransactError<RegistryError>> {
     let key = (String::new(),);
-    let count = tx.get(&STARTS, &key).await?.map_or(0, |(row, _)| row.count) + 1;
-    tx.put(&STARTS, &key, &StartsRow { count }, None);
-    Ok(count)
+    let first = StartsRow { count: 0, knows_all_apps: true };
+    let mut starts = tx.get(&STARTS, &key).await?.map_or(first, |(row, _)| row);
+    starts.count += 1;
+    tx.put(&STARTS, &key, &starts, None);
+    Ok(starts.count)
 }
 
 type Hosted = BTreeMap<(String, String, String), AppRow>;

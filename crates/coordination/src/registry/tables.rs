@@ -5,6 +5,7 @@
 //! | `0x0300` | instance | [`InstanceRow`]: a process that shares this key space |
 //! | `0x0301` | instance, namespace, app | [`AppRow`]: an app that the process hosts |
 //! | `0x0302` | empty | [`StartsRow`]: how many processes have registered so far |
+//! | `0x0303` | namespace, app | nothing: the app has run |
 //!
 //! The instance comes first in the first two keys, so that the rows of a process are one range of each table.
 //!
@@ -17,6 +18,7 @@ use std::collections::BTreeMap;
 pub(super) const INSTANCES: Table<(String,), InstanceRow> = Table::new(0x0300);
 pub(super) const APPS: Table<(String, String, String), AppRow> = Table::new(0x0301);
 pub(super) const STARTS: Table<(String,), StartsRow> = Table::new(0x0302);
+pub(super) const KNOWN_APPS: Table<(String, String), ()> = Table::new(0x0303);
 
 /// The range that registry watches cover: instances and apps.
 pub(super) fn watched_range() -> KeyRange {
@@ -47,6 +49,9 @@ pub(super) struct InstanceRow {
     /// The address of its cluster node.
     #[prost(string, tag = "7")]
     pub(super) node: String,
+    /// Whether its release keeps created namespaces apart.
+    #[prost(bool, tag = "8")]
+    pub(super) isolates: bool,
 }
 
 /// An app that a process hosts.
@@ -115,6 +120,9 @@ impl AppRow {
 pub(super) struct StartsRow {
     #[prost(uint64, tag = "1")]
     pub(super) count: u64,
+    /// Whether each of them has entered its apps in [`KNOWN_APPS`]. A release that does not do so drops this field when it counts.
+    #[prost(bool, tag = "2")]
+    pub(super) knows_all_apps: bool,
 }
 
 #[cfg(test)]

@@ -90,13 +90,16 @@ impl Index {
         let step_bytes_max = self.sizes.step_bytes.min(free / 8).max(1);
         match self.next_compaction(state, free) {
             None => Ok(false),
-            Some(Compaction::Gather) => self.gather(state, step_bytes_max, free / 2, pace),
+            Some(Compaction::Gather(file)) => {
+                self.gather(state, file, step_bytes_max, free / 2, pace)
+            }
             Some(Compaction::Drain) => {
                 if drained_bytes(state, step_bytes_max) > free / 2 {
                     return Ok(false);
                 }
                 if state.draining == 0 {
                     state.draining = u32::try_from(above).unwrap_or(u32::MAX);
+                    self.eraser.note_drain(state);
                 }
                 self.drain(state, step_bytes_max, pace)?;
                 // The next call removes the files that are no longer read by then.
@@ -110,6 +113,9 @@ impl Index {
         let above = state.runs.len() - 1;
         if state.draining > 0 || above > self.sizes.runs_max {
             return Some(Compaction::Drain);
+        }
+        if let Some(compaction) = self.eraser.next_compaction(state) {
+            return Some(compaction);
         }
         let Space { live, hidden, unused } = state.space();
         let slack = self.sizes.slack_bytes;
@@ -125,10 +131,10 @@ impl Index {
         if hidden + unused <= allowed {
             return None;
         }
-        let gathers = state.most_unused().is_some();
-        match above > 0 && (hidden >= unused || !gathers) {
+        let gather = state.most_unused().map(Compaction::Gather);
+        match above > 0 && (hidden >= unused || gather.is_none()) {
             true => Some(Compaction::Drain),
-            false => gathers.then_some(Compaction::Gather),
+            false => gather,
         }
     }
 
@@ -241,16 +247,16 @@ impl Index {
         Ok(())
     }
 
-    /// Rewrites tables that refer to the value file with the most dead bytes, moving their values out of it. Returns
+    /// Rewrites tables that refer to the value file `file`, moving their values out of it. Returns
     /// whether there was space.
     fn gather(
         &self,
         state: &mut State,
+        file: u64,
         step_bytes_max: u64,
         room: u64,
         pace: &mut Paced<'_, '_>,
     ) -> Result<bool, IndexError> {
-        let Some(file) = state.most_unused() else { return Ok(false) };
         let mut runs = state.runs.clone();
         let mut moved = RunWriter::new(self, self.sizes.table_bytes);
         let mut written = 0;
@@ -324,7 +330,7 @@ impl State {
     }
 
     /// For each value file: its id, its unreferenced bytes, and its length.
-    fn unused(&self) -> impl Iterator<Item = (u64, u64, u64)> {
+    pub(super) fn unused(&self) -> impl Iterator<Item = (u64, u64, u64)> {
         let refs = refs(&self.runs);
         self.values.iter().map(move |values| {
             let ValuesInfo { id, bytes } = values.info;
@@ -351,11 +357,11 @@ struct Space {
 }
 
 /// A kind of compaction that is due.
-enum Compaction {
+pub(super) enum Compaction {
     /// Drain the runs above the base into the base.
     Drain,
-    /// Move the live values out of a value file with much dead data.
-    Gather,
+    /// Move the live values out of the value file with this id.
+    Gather(u64),
 }
 
 /// An estimate of the most bytes that a drain step writes: it ends within one base file and the data merged with it.

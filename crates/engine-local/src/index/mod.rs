@@ -24,6 +24,7 @@ mod apply;
 mod block;
 mod block_cache;
 mod cell;
+mod erasure;
 mod error;
 mod filter;
 mod maintain;
@@ -40,6 +41,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use erasure::Eraser;
 pub(crate) use error::IndexError;
 pub(crate) use replace::Replacement;
 pub(crate) use verify::verify;
@@ -139,6 +141,7 @@ pub(crate) type Pace<'a> = dyn FnMut(usize) + 'a;
 
 #[derive(Debug)]
 pub(crate) struct Index {
+    pub(crate) eraser: Eraser,
     disk: Arc<dyn Disk>,
     sizes: Sizes,
     block_cache: Arc<BlockCache>,
@@ -246,6 +249,7 @@ impl Index {
             view,
             state,
             idle_other_bytes,
+            eraser: Eraser::default(),
             bytes_written: Arc::default(),
         }
     }

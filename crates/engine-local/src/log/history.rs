@@ -28,6 +28,16 @@ impl History {
         self.segment_pool.release(before.segment, keep_bytes);
     }
 
+    /// See [`SegmentPool::begin_erasure`].
+    pub(crate) fn begin_erasure(&self) {
+        self.segment_pool.begin_erasure();
+    }
+
+    /// See [`SegmentPool::has_erased`].
+    pub(crate) fn has_erased(&self) -> bool {
+        self.segment_pool.has_erased()
+    }
+
     /// Reads the plans from `from` to `to`, both positions where a frame ended or the log began.
     ///
     /// # Errors

@@ -60,7 +60,7 @@ use frame::{ALIGNMENT, HEADER_BYTES, Kind, PAYLOAD_BYTES_MAX};
 use outrigger_kernel::disk::{Disk, DiskFile};
 use outrigger_keyspace::{Committed, sequencer::Plan};
 use segment::FRAMES_START;
-use segment_pool::SegmentPool;
+use segment_pool::{NextSegment, SegmentPool};
 use std::{
     collections::BTreeMap,
     io,
@@ -369,7 +369,7 @@ impl Log {
             return Err(io::Error::other("a frame is larger than any transaction"));
         }
         let need = frame.len() as u64 + RESERVED_BYTES;
-        if self.end.offset + need > self.size {
+        if self.end.offset + need > self.size || self.can_leave_erased_segment() {
             self.turn(need)?;
         }
         self.put(kind, frame)?;
@@ -431,6 +431,24 @@ impl Log {
         if self.requested < next && self.end.offset >= self.size / PREALLOCATE_DIVISOR {
             self.requested = next;
             self.segment_pool.want(next, self.segment_pool.size_after(self.size));
+        }
+    }
+
+    /// Whether an erasure waits for this segment, and the next one is ready. A turn that met a full disk would end the log.
+    fn can_leave_erased_segment(&self) -> bool {
+        let pool = &self.segment_pool;
+        if !pool.is_erased(self.end.segment) {
+            return false;
+        }
+        let next = self.end.segment + 1;
+        match pool.next(next) {
+            // Commits that are on their way have been promised the rest of this segment.
+            NextSegment::Ready(bytes) => bytes >= FRAMES_START + self.size - self.end.offset,
+            NextSegment::Absent if !pool.lacks_room() => {
+                pool.want(next, self.size);
+                false
+            }
+            _ => false,
         }
     }
 }

@@ -22,7 +22,7 @@ use std::{
     io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::JoinHandle,
 };
@@ -43,6 +43,8 @@ pub(crate) struct SegmentPool {
     /// The current or last background thread.
     worker: Mutex<Option<JoinHandle<()>>>,
     stop: AtomicBool,
+    /// Segments before this number may have erased data. They are neither retained nor recycled, which would keep their bytes.
+    erased_below: AtomicU64,
     /// Whether the writer is waiting for a segment.
     is_urgent: AtomicBool,
 }
@@ -138,6 +140,7 @@ impl SegmentPool {
             work: Mutex::default(),
             worker: Mutex::default(),
             stop: AtomicBool::new(false),
+            erased_below: AtomicU64::new(0),
             is_urgent: AtomicBool::new(false),
         }
     }
@@ -269,7 +272,7 @@ impl SegmentPool {
         state.indexed_below = state.indexed_below.max(before);
         for (number, bytes) in state.begun.range(..before).rev() {
             kept_bytes = kept_bytes.saturating_add(*bytes);
-            if kept_bytes > keep_bytes {
+            if kept_bytes > keep_bytes || self.is_erased(*number) {
                 released_below = released_below.max(number + 1);
                 break;
             }
@@ -282,6 +285,29 @@ impl SegmentPool {
         if more {
             self.start_worker();
         }
+    }
+
+    /// Has every segment that exists now removed as soon as the index covers it.
+    pub(crate) fn begin_erasure(&self) {
+        let state = lock(&self.state);
+        // The segment after the current one may be in the middle of being recycled.
+        let next = state.begun.keys().next_back().map_or(0, |current| current + 1);
+        let last = state.ready.keys().next_back().map_or(next, |ready| next.max(*ready));
+        self.erased_below.store(last + 1, Ordering::SeqCst);
+    }
+
+    /// Whether segment `number` is to be removed for an erasure.
+    pub(crate) fn is_erased(&self, number: u64) -> bool {
+        number < self.erased_below.load(Ordering::SeqCst)
+    }
+
+    /// Whether such a segment is left.
+    pub(crate) fn has_erased(&self) -> bool {
+        self.starts_erased(&lock(&self.state))
+    }
+
+    fn starts_erased(&self, state: &PoolState) -> bool {
+        state.begun.keys().next().is_some_and(|oldest| self.is_erased(*oldest))
     }
 
     /// Records that the index covers everything before segment `number`.
@@ -321,7 +347,8 @@ impl SegmentPool {
                 state.pins.remove(&number);
             }
         }
-        let waits = state.begun.range(..state.released_below).count() > SPARE_MAX;
+        let waits = state.begun.range(..state.released_below).count() > SPARE_MAX
+            || self.starts_erased(&state);
         state.trim |= waits;
         drop(state);
         if waits {
@@ -434,7 +461,8 @@ impl SegmentPool {
                 count(header.bytes);
                 break;
             };
-            if bytes >= wanted.bytes && bytes <= self.options.max_bytes.max(wanted.bytes) {
+            let fits = bytes >= wanted.bytes && bytes <= self.options.max_bytes.max(wanted.bytes);
+            if fits && !self.is_erased(old) {
                 header.bytes = bytes;
                 segment::reuse(&*self.disk, &segment::name(old), unfinished, &header)?;
                 self.forget(old);
@@ -477,6 +505,7 @@ impl SegmentPool {
     fn take_oldest(&self, spare: usize) -> Option<(u64, u64)> {
         let mut state = lock(&self.state);
         let free_below = state.free_below();
+        let spare = if self.starts_erased(&state) { 0 } else { spare };
         if state.begun.range(..free_below).count() <= spare {
             return None;
         }

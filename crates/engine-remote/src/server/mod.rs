@@ -83,7 +83,8 @@ impl Server {
         }
     }
 
-    fn serve(&self, stream: UnixStream) {
+    /// Serves one connection in the background.
+    pub fn serve(&self, stream: UnixStream) {
         match socket_path::foreign_user(&stream) {
             Ok(None) => {}
             Ok(Some(uid)) => {

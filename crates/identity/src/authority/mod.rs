@@ -18,12 +18,11 @@ pub(crate) mod tables;
 use crate::{
     Credentials, EnrolAnswer, EnrolRequest, HostCredential, HostList, Identity, JoinToken,
     KeyRequest, Refused, STORE, SealKey, Trust, Usage, fingerprint,
-    id::in_default,
     signing::{self, RootKey, Span},
     tls::{self, ChainCheck},
     token::stored,
 };
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{Deadline, Wall, namespace_or_default};
 use outrigger_keyspace::{Space, TransactError, Tx, Watch};
 use rustls::{
     ServerConfig,
@@ -228,7 +227,7 @@ impl Authority {
         let token = JoinToken::new(&signing.certificate)?;
         let expires = self.now().plus(self.settings.token_ttl);
         let row = TokenRow {
-            namespace: in_default(namespace).to_owned(),
+            namespace: namespace_or_default(namespace).to_owned(),
             app_id: app_id.to_owned(),
             expires_ms: expires.0,
             host,
@@ -528,7 +527,7 @@ fn consume_token(
     if row.expires_ms <= now.0 {
         return Err(Refused::ExpiredToken);
     }
-    let namespace = in_default(&request.namespace);
+    let namespace = namespace_or_default(&request.namespace);
     if row.namespace != namespace || row.app_id != request.app_id {
         return Err(Refused::TokenForAnother {
             expected: format!("{}/{}", row.namespace, row.app_id),

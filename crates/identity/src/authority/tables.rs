@@ -6,15 +6,23 @@
 //! | `0x0401` | hash of the secret | [`TokenRow`]: a join token, kept for some time after its use |
 //! | `0x0402` | namespace, app | [`EnrolledRow`]: the credentials of an app of this host, from a remote authority |
 //! | `0x0403` | host, id | [`HostRow`]: a credential of a named host, kept for some time after its expiry |
+//! | `0x0404` | the same | the same for a host that is bound to a namespace |
 //!
 //! Rows are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 
-use outrigger_keyspace::Table;
+use outrigger_keyspace::{KeyRange, Table};
 
 pub(crate) const ROOTS: Table<(u32,), RootRow> = Table::new(0x0400);
 pub(crate) const TOKENS: Table<(String,), TokenRow> = Table::new(0x0401);
 pub(crate) const ENROLLED: Table<(String, String), EnrolledRow> = Table::new(0x0402);
 pub(crate) const HOSTS: Table<(String, u64), HostRow> = Table::new(0x0403);
+/// A table of its own, so that a release that cannot confine such a host does not know it, and refuses it.
+pub(crate) const BOUND_HOSTS: Table<(String, u64), HostRow> = Table::new(0x0404);
+
+/// The rows of both tables of hosts.
+pub(crate) fn all_hosts() -> KeyRange {
+    KeyRange { start: HOSTS.range(&()).start, end: BOUND_HOSTS.range(&()).end }
+}
 
 /// A root of the authority.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -6,7 +6,7 @@
 
 use super::{Change, Latest, clears::Clears};
 use crate::{
-    CommitError, KeyRange, ReadError, Stamp, Value, Write,
+    CommitError, KeyRange, Stamp, Value, Write,
     planted::{self, Bug},
 };
 use bytes::Bytes;
@@ -73,7 +73,7 @@ impl<'a> Expansion<'a> {
         let before = match self.overlay.get(&key) {
             Some(seen) => seen.clone(),
             None if self.clears.contains(&key) => None,
-            None => self.latest.get(&key).map_err(unreadable)?,
+            None => self.latest.get(&key).map_err(CommitError::unreadable)?,
         };
         let (sum, expires_at) = match before {
             None => (0, None),
@@ -101,11 +101,4 @@ impl<'a> Expansion<'a> {
         }
         self.clears.add(range);
     }
-}
-
-pub(super) fn unreadable(error: ReadError) -> CommitError {
-    CommitError::Unavailable(match error {
-        ReadError::Unavailable(why) => why,
-        damaged => damaged.to_string(),
-    })
 }

@@ -34,6 +34,8 @@ pub(super) struct Availability {
     /// The reason of the last commit that was refused for lack of room.
     refusals: watch::Sender<String>,
     pub(super) hold: watch::Sender<super::Hold>,
+    /// The engine of the whole store, once there is a view of it.
+    pub(super) whole: std::sync::OnceLock<Arc<dyn crate::KeySpace>>,
 }
 
 impl Availability {
@@ -50,7 +52,10 @@ impl Availability {
         match result {
             // A read that follows the commit must see it.
             Ok(_) if self.is_away.load(SeqCst) => self.is_away.store(false, SeqCst),
-            Err(CommitError::Full(why)) => drop(self.refusals.send_replace(why.clone())),
+            // A quota says nothing about the disk.
+            Err(CommitError::Full(why)) if !why.starts_with(crate::StoreFault::OVER_QUOTA) => {
+                drop(self.refusals.send_replace(why.clone()))
+            }
             _ => {}
         }
     }
@@ -127,7 +132,17 @@ impl Space {
     /// # Errors
     /// When the engine cannot be read.
     pub async fn ping(&self) -> Result<(), ReadError> {
-        self.snapshot(Level::Linearizable).await?.get(PROBED).await.map(drop)
+        self.latest_revision().await.map(drop)
+    }
+
+    /// The revision that a linearizable read sees.
+    ///
+    /// # Errors
+    /// When the engine cannot be read.
+    pub async fn latest_revision(&self) -> Result<u64, ReadError> {
+        let snapshot = self.snapshot(Level::Linearizable).await?;
+        snapshot.get(PROBED).await?;
+        Ok(snapshot.revision())
     }
 
     /// Makes a commit that needs room, and leaves nothing behind.

@@ -26,7 +26,7 @@ impl Node {
         // Cancelled when the start goes on, whether or not it knows by then.
         let started = CancellationToken::new();
         let _going_on = started.clone().drop_guard();
-        let following = follow(space, marker, started.clone());
+        let following = follow(space.whole(), marker, started.clone());
         let put_on_hold = self.put_on_hold.clone();
         self.spawn_until_closed("hold", async move {
             following.await;

@@ -12,6 +12,7 @@ use outrigger_engine_local::{Backup, BackupError, Goal, Local, Options, Restored
 use outrigger_events::stored_blobs;
 use outrigger_kernel::{Retimed, Wall, World};
 use outrigger_keyspace::{Committed, Space, StoreFault};
+use outrigger_namespaces::{catalog, tables::prefix_of};
 use outrigger_server::Block;
 use outrigger_work::AHEAD_MAX;
 use std::{
@@ -45,6 +46,8 @@ pub struct RestoreOptions {
     pub rewinds: bool,
     /// Where the payloads of claim checks go, if not where they were.
     pub payloads_to: Option<String>,
+    /// The only namespace that is prepared, if the rest of the store will not be used.
+    pub namespace: Option<String>,
 }
 
 /// A store that is restored and prepared.
@@ -159,11 +162,24 @@ impl Staged {
         space: &Space,
         options: &RestoreOptions,
     ) -> Result<Payloads, StoreFault> {
-        for recovery in BLOCKS.iter().filter_map(Block::recovery) {
-            if !options.resumes {
-                recovery.suspend(space).await?;
+        let ranges = match &options.namespace {
+            Some(name) => Vec::from_iter(
+                catalog::get(space, name)
+                    .await?
+                    .own_range(name)
+                    .map(|range| space.under(prefix_of(range))),
+            ),
+            None => catalog::spaces(space).await?,
+        };
+        let mut payloads = Payloads::new();
+        for range in &ranges {
+            for recovery in BLOCKS.iter().filter_map(Block::recovery) {
+                if !options.resumes {
+                    recovery.suspend(range).await?;
+                }
+                self.unfinished += recovery.unfinished(range, usize::MAX).await?.len();
             }
-            self.unfinished += recovery.unfinished(space, usize::MAX).await?.len();
+            payloads.extend(stored_blobs(range).await?);
         }
         if options.rewinds {
             repair_times(space).await?;
@@ -176,7 +192,7 @@ impl Staged {
             status.good_ms = space.now().0;
         };
         tables::update(space, &STATUS, begin_anew).await?;
-        stored_blobs(space).await
+        Ok(payloads)
     }
 
     /// Moves it into the data folder `to`, on the same file system.
@@ -200,10 +216,12 @@ impl Staged {
 /// # Errors
 /// When the store fails.
 pub async fn repair_times(space: &Space) -> Result<u64, StoreFault> {
-    repair_group_times(space).await?;
     let mut count = 0;
-    for block in BLOCKS.iter() {
-        count += block.repair_times(space, space.now().plus(AHEAD_MAX)).await?;
+    for range in catalog::spaces(space).await? {
+        repair_group_times(&range).await?;
+        for block in BLOCKS.iter() {
+            count += block.repair_times(&range, space.now().plus(AHEAD_MAX)).await?;
+        }
     }
     Ok(count)
 }

@@ -15,9 +15,16 @@ use outrigger_backups::{
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_engine_local::{BackupError, Goal};
 use outrigger_kernel::{Deadline, Wall};
-use outrigger_keyspace::Space;
-use outrigger_work::{LEASE, Slot, Slots, pins};
-use std::{sync::Arc, time::Duration};
+use outrigger_keyspace::{Level, Space};
+use outrigger_namespaces::erasure;
+use outrigger_work::{LEASE, Slot, Slots, pins, until_done};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::sync::{Notify, watch};
 
 /// A restore reads each increment with requests of its own.
@@ -40,6 +47,8 @@ pub(crate) struct Schedule {
     current: watch::Sender<Option<Arc<Generation>>>,
     /// Tells this runtime to let another one try.
     has_failed: Notify,
+    /// The last request for an erasure before the current generation began.
+    erasure_seen: AtomicU64,
 }
 
 impl Schedule {
@@ -58,15 +67,17 @@ impl Schedule {
         let schedule = Self {
             settings,
             archive: archive.paced(),
-            space,
+            space: space.whole(),
             engines: Arc::clone(&node.engines),
             slot: watch::Sender::default(),
             current: watch::Sender::default(),
             has_failed: Notify::new(),
+            erasure_seen: AtomicU64::new(0),
         };
         node.spawn_until_closed("backups", async move {
             tokio::join!(
                 schedule.take_part(),
+                schedule.follow_erasures(),
                 schedule.take_full_backups(),
                 schedule.take_increments()
             );
@@ -91,6 +102,23 @@ impl Schedule {
             }
             Box::pin(slots.run(self.has_failed.notified(), own)).await;
             self.space.world().sleep(LEASE).await;
+        }
+    }
+
+    /// Ends a generation that began before an erasure, since its increments only make sense together with the erased data.
+    async fn follow_erasures(&self) {
+        let mut requests = erasure::watch(&self.space);
+        let mut current = self.current.subscribe();
+        loop {
+            tokio::select! {
+                _ = requests.changed() => {}
+                _ = current.changed() => {}
+            }
+            let read = || erasure::last_request(&self.space, Level::Linearizable);
+            let request = until_done(&**self.space.world(), "backups", read).await;
+            self.current.send_if_modified(|current| {
+                current.take_if(|_| self.erasure_seen.load(Ordering::Relaxed) < request).is_some()
+            });
         }
     }
 
@@ -127,11 +155,13 @@ impl Schedule {
     }
 
     async fn replace_generation(&self) -> Result<(), Error> {
+        let erasure = erasure::last_request(&self.space, Level::Linearizable).await?;
         let generation = take::begin(&self.space, &self.archive).await?;
         pins::set(&self.space, FULL_BACKUP_PIN, 0, PIN_LIFETIME).await?;
         let updated = self.update(&generation).await;
         if updated.is_ok() {
             tracing::info!(%generation, "a full backup is written");
+            self.erasure_seen.store(erasure, Ordering::Relaxed);
             self.current.send_replace(Some(generation));
         }
         pins::remove(&self.space, FULL_BACKUP_PIN).await;

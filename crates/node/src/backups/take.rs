@@ -10,6 +10,7 @@ use outrigger_engine_local::{Backup, BackupError, Goal, Local};
 use outrigger_events::stored_blobs;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{KeySpace, Level, Space, StoreFault};
+use outrigger_namespaces::catalog;
 use outrigger_work::pins;
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
@@ -110,7 +111,10 @@ async fn copy_payloads(
     backup: Arc<Backup>,
     client: &Client,
 ) -> Result<Option<Missing>, Error> {
-    let wanted = stored_blobs(space).await?;
+    let mut wanted = payloads::Payloads::new();
+    for range in catalog::spaces(space).await? {
+        wanted.extend(stored_blobs(&range).await?);
+    }
     let client = client.clone();
     blocking(move || Ok(payloads::copy(&client, &wanted, backup.disk())?)).await
 }

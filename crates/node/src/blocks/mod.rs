@@ -29,6 +29,7 @@ pub static BLOCKS: LazyLock<Blocks> = LazyLock::new(|| {
         &outrigger_rollouts::RolloutsBlock,
         &outrigger_gateway::GatewayBlock,
         &outrigger_backups::BackupsBlock,
+        &outrigger_namespaces::NamespacesBlock,
         &outrigger_console::ConsoleBlock,
     ])
 });

@@ -14,13 +14,17 @@ pub use file::{ClusterFile, resolve};
 pub use finding::is_listed_at;
 
 use super::peers::{Served, StoreHosts, StoreServer};
-use crate::{engines::Held, settings::cluster::ClusterSettings};
+use crate::{
+    engines::Held,
+    engines::governed::{NodeFiles, governed},
+    settings::cluster::ClusterSettings,
+};
 use finding::{Search, wait_for_data};
 use outrigger_engine_raft::{self as raft, Blocking, Cluster, NodeStatus, Options, tls};
 use outrigger_engine_remote::Opened;
 use outrigger_identity::Revocations;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_keyspace::{Direction, KeyRange, replica::Replica};
+use outrigger_keyspace::{Direction, KeyRange, Space, replica::Replica};
 use port::ClusterPort;
 use std::{
     io,
@@ -28,6 +32,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tokio_util::sync::DropGuard;
 
 /// Timeouts for joining: with a token (the cluster is running), and with a list of nodes (they may be starting too).
 const JOIN_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(120));
@@ -76,6 +81,7 @@ pub(super) async fn open(
     let mut options = Options { seeds: file.others(), ..Options::at(file.address.clone()) };
     options.election_timeout =
         file.election_timeout_ms.map_or(options.election_timeout, Duration::from_millis);
+    let id = replica.id;
     let node = Cluster::open(
         replica,
         options,
@@ -99,9 +105,12 @@ pub(super) async fn open(
             return Err(error.into());
         }
     };
+    let files = NodeFiles { node: Arc::clone(&node), address: file.address.clone(), id };
+    let engine = governed(as_engine(&node, closes_port), Some(Box::new(files)), world);
     let store = StoreServer::new(
         folder,
         Served::Node(Arc::clone(&node), others),
+        Space::new(Arc::clone(&engine.engine), Arc::clone(world)),
         Arc::clone(world),
         port.stop.clone(),
     );
@@ -113,13 +122,18 @@ pub(super) async fn open(
         "cluster file",
         keep_saved(folder.to_owned(), (saved, file), Arc::clone(&node), Arc::clone(world)),
     );
-    let (failing, closing) = (Arc::clone(&node), Arc::clone(&node));
+    Ok((held, engine))
+}
+
+fn as_engine(node: &Arc<Cluster>, closes_port: DropGuard) -> Opened {
+    let failing = Arc::clone(node);
+    let closing = Arc::clone(node);
     let close = async move {
         closing.close().await;
         drop(closes_port);
     };
     let failure = Box::pin(async move { failing.failure().await });
-    Ok((held, Opened { engine: node, failure, close: Box::new(|| Box::pin(close)) }))
+    Opened { engine: node.clone(), failure, close: Box::new(|| Box::pin(close)) }
 }
 
 /// Binds a new node to the cluster of the node with `status`, or without one founds a cluster.

@@ -9,7 +9,7 @@ use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use outrigger_calls::Body;
 use outrigger_engine_raft::{Cluster, answer_with_clock, answer_without_cluster, tls};
-use outrigger_identity::Revocations;
+use outrigger_identity::{HostCredential, Revocations};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_server::{HOST_PING, REFUSAL_CONNECTION_MAX, refuse_host};
 use socket2::{SockRef, TcpKeepalive};
@@ -122,13 +122,14 @@ impl ClusterPort {
             return Err(io::Error::other(refused));
         }
         let refused = revocations.refused(chain, None);
+        let host = chain.first().and_then(|leaf| HostCredential::of(leaf));
         tokio::select! {
             biased;
             why = refused => {
                 tracing::warn!("a connection from another host is closed: {why} ({})", why.code());
                 Ok(())
             }
-            ended = serve_runtime(stream, move |request| Arc::clone(&store).handle(request)) => {
+            ended = serve_runtime(stream, move |request| Arc::clone(&store).handle(host.clone(), request)) => {
                 ended.map_err(io::Error::other)
             }
         }

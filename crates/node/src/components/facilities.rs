@@ -34,6 +34,7 @@ impl<'a> AppFacilities<'a> {
         let mut services = Extensions::new();
         services.insert(Arc::clone(&node.invoker));
         services.insert(Arc::clone(&node.engines) as Arc<dyn Brokers>);
+        services.insert(node.engines.home.placement.subscribe());
         services.insert(SecretTls {
             server_name: SERVER_NAME,
             configs: |current, previous| Credentials::Secret { current, previous }.for_nodes(),

@@ -148,11 +148,12 @@ async fn open_postgres(
         }
     };
     let (failing, closed) = (Arc::clone(&engine), Arc::clone(&engine));
-    Ok(Engine {
+    let engine = Engine {
         engine,
         failure: Box::pin(async move { failing.failure().await }),
         close: Box::new(move || Box::pin(async move { closed.close().await })),
-    })
+    };
+    Ok(super::governed::governed(engine, None, world))
 }
 
 /// Finds the seal key of the database for `folder`. Without one, a standby that `checks_seal` releases the database: it could serve no

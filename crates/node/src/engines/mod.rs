@@ -10,12 +10,14 @@ mod database;
 mod database_seal;
 #[cfg(feature = "postgres")]
 mod giving_way;
+pub(crate) mod governed;
 mod reports;
 
 use super::{
     cluster::{self, ClusterFile, NotStarted},
     components::{backend::Backend, served_externally::ServedExternally},
     deleted_folder::failing_if_deleted,
+    home::Home,
     peers::{PeerProcesses, StoreServer},
 };
 use crate::{
@@ -51,6 +53,7 @@ use tokio::runtime::Handle;
 
 /// The engines of a node.
 pub(crate) struct Engines {
+    pub(crate) home: Arc<Home>,
     location: DataLocation,
     cluster: ClusterSettings,
     /// Whether this process uses the certificate authority in the store.
@@ -120,7 +123,7 @@ struct Opened {
 }
 
 impl Engines {
-    pub(crate) fn new(settings: &NodeSettings, host: Arc<dyn World>) -> Self {
+    pub(crate) fn new(settings: &NodeSettings, home: Arc<Home>, host: Arc<dyn World>) -> Self {
         let world = Retimed::new(Arc::clone(&host), StoreTime::default());
         let mut options = Options::default();
         if settings.backups.is_some() {
@@ -136,10 +139,12 @@ impl Engines {
             DataLocation::Memory => None,
         };
         let peers = folder.as_deref();
-        let peers = peers
-            .map(|folder| PeerProcesses::new(folder, settings.heartbeat_settings, world.clone()));
+        let peers = peers.map(|folder| {
+            PeerProcesses::new(folder, &home, settings.heartbeat_settings, world.clone())
+        });
         let (durable, limits) = (OnceLock::new(), OnceLock::new());
         Self {
+            home,
             location,
             cluster,
             #[cfg(feature = "postgres")]
@@ -218,7 +223,7 @@ impl Engines {
             );
         }
         let durable = shared.map(|shared| {
-            let space = StoreTime::attach(&self.world, shared.clone());
+            let space = self.home.space_in(StoreTime::attach(&self.world, shared.clone()));
             Durable { shared, space, local }
         });
         // A node is opened once; a second attempt would keep the first result.
@@ -262,7 +267,7 @@ impl Engines {
         self.folder.as_deref().filter(|_| !matches!(self.location, DataLocation::Host(_)))
     }
 
-    /// The durable key space, where there is a folder.
+    /// The range of this process in the durable key space, where there is a folder.
     pub(super) fn durable(&self) -> Result<Option<Space>, Failure> {
         let Some(folder) = &self.folder else { return Ok(None) };
         match self.durable.get() {
@@ -481,12 +486,13 @@ fn open_folder(
     let local = Local::open(folder, filtered, options.clone()).map_err(refused)?;
     slot().local = Arc::downgrade(&local);
     let (failing, closed) = (Arc::clone(&local), Arc::clone(&local));
+    let files = Box::new(governed::LocalFiles(Arc::clone(&local)));
     let engine = Engine {
         engine: local,
         failure: Box::pin(async move { failing.failure().await }),
         close: Box::new(move || Box::pin(async move { closed.close().await })),
     };
-    Ok(failing_if_deleted(engine, folder, world))
+    Ok(failing_if_deleted(governed::governed(engine, Some(files), world), folder, world))
 }
 
 /// Opens the data folder, or joins the process that holds it, for commands that need no full node.

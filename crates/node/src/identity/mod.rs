@@ -170,11 +170,11 @@ impl Node {
                 identities.first_certificate(STORE.0, STORE.1).await.map_err(Failure::internal)?;
             let requests = peers.serve_hosts(
                 folder,
-                self.engines.space(Backend::Engine)?,
+                self.engines.space(Backend::Engine)?.whole(),
                 identities.stop.clone(),
             );
             let hosted = Hosted::new(workload).map_err(Failure::internal)?;
-            let revocations = Revocations::new(self.engines.space(Backend::Engine)?);
+            let revocations = Revocations::new(self.engines.space(Backend::Engine)?.whole());
             revocations.refresh().await.map_err(source_failed)?;
             identities.spawn("revoked hosts", Arc::clone(&revocations).follow());
             drop(identities.store.set((hosted, requests, revocations)));
@@ -209,7 +209,7 @@ impl Node {
 
     /// The key space that holds roots and enrolments, and the key that seals them.
     fn identity_store(&self) -> Result<(Space, SealKey), Failure> {
-        let space = self.engines.space(Backend::Engine)?;
+        let space = self.engines.space(Backend::Engine)?.whole();
         let seal = match &self.settings.data {
             DataLocation::Folder(folder) => seal_file::load_or_create(folder)?,
             DataLocation::Host(host) => seal_file::load_or_create(&host.folder)?,

@@ -11,7 +11,7 @@ use outrigger_identity::{
     Authority, AuthorityError, AuthoritySettings, Credentials, Enrolled, Enrolments, KeyRequest,
     SealKey, Workload,
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, namespace_or_default};
 use outrigger_keyspace::Space;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -149,7 +149,7 @@ pub(super) fn credentials_of_app(
     if identity.is_app(namespace, app_id) {
         return Ok(credentials);
     }
-    let namespace = if namespace.is_empty() { "default" } else { namespace };
+    let namespace = namespace_or_default(namespace);
     Err(format!(
         "the certificate is that of {identity}, not of the app {app_id} of the namespace {namespace}"
     ))

@@ -6,14 +6,16 @@
 
 use super::{
     App, Heartbeats, Instance, Node, PeerProcesses, PeerSockets, Registry, direct::DirectCalls,
+    neighbours::NeighbourProcesses,
 };
-use crate::FolderRole;
+use crate::{FolderRole, home::Home};
 use futures_util::{StreamExt, stream};
 use outrigger_calls::{AppChannel, Directory, PeerApp, PeerInstance};
 use outrigger_coordination::{RegisteredProcess, RegistryError};
 use outrigger_engine_remote::{Change, Changes};
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_keyspace::{Space, StoreFault};
+use outrigger_server::placement::Placement;
 use outrigger_work::Pauses;
 use std::{
     collections::{BTreeSet, HashMap},
@@ -71,10 +73,12 @@ pub(super) struct Members {
     refused_sockets: Arc<RefusedSockets>,
     heartbeats: Arc<Heartbeats>,
     own: Instance,
-    /// The processes whose apps are callable.
+    /// The processes of this range whose apps are callable.
     published: Vec<RegisteredProcess>,
     channels: HashMap<ChannelKey, Arc<AppChannel>>,
     direct: DirectCalls,
+    home: Arc<Home>,
+    neighbours: NeighbourProcesses,
     /// Whether to probe all sockets: set at startup and when a process has left.
     probe_all: bool,
     /// Whether the store was too full for the last announcement.
@@ -95,7 +99,9 @@ impl Members {
         Self {
             sockets: Arc::clone(&peers.sockets),
             registry,
-            direct: DirectCalls::new(peers, space.clone()),
+            direct: DirectCalls::new(peers, space.whole()),
+            home: Arc::clone(&peers.home),
+            neighbours: NeighbourProcesses::default(),
             space,
             node,
             directory,
@@ -119,6 +125,10 @@ impl Members {
         let mut pauses = BACKOFF;
         let mut changes = self.node.upgrade().and_then(|node| node.engines.changes());
         let mut once_more: Option<BoxFuture<'static, ()>> = None;
+        let placement = self.home.placement.subscribe();
+        let watch_neighbours =
+            || Placement::watch_neighbours(placement.clone(), |_| Registry::range());
+        let mut neighbours_changed = watch_neighbours();
         // Catch up on changes between the first reconciliation and the start of the watch.
         let mut result = self.reconcile().await;
         loop {
@@ -131,6 +141,8 @@ impl Members {
             tokio::select! {
                 () = stop.cancelled() => return,
                 _ = watch.changed() => {}
+                () = &mut neighbours_changed => neighbours_changed = watch_neighbours(),
+                process = self.until_silent_is_gone() => refused_sockets.add(&process),
                 () = changed.notified() => {}
                 () = refused_sockets.notify.notified() => {}
                 change = next(&mut changes) => {
@@ -154,6 +166,27 @@ impl Members {
                 Err(error) => tracing::debug!(%error, "the registry could not be read or written"),
             }
         }
+    }
+
+    /// Returns a silent process of another host once it is gone. The holder of the folder notices that first, but looks only after the
+    /// registry of its own range.
+    async fn until_silent_is_gone(&self) -> String {
+        let mut silent = self.sockets.silent.subscribe();
+        while self.sockets.remote().is_some() {
+            let processes = silent
+                .wait_for(|all| !all.is_empty())
+                .await
+                .map(|all| all.clone())
+                .unwrap_or_default();
+            self.world.sleep(REPROBE_DELAY).await;
+            for process in processes {
+                let is_registered = self.published.iter().any(|it| it.instance.id == process);
+                if is_registered && self.sockets.is_gone(&process).await {
+                    return process;
+                }
+            }
+        }
+        pending().await
     }
 
     /// Whether this process must probe for dead processes after `change`. The holder of the folder does so for all.
@@ -193,6 +226,9 @@ impl Members {
             Ok(()) => {}
         }
         let mut processes = self.registry.processes().await?;
+        processes.retain(|it| self.home.may_have(&it.instance.id));
+        let neighbours = self.home.placement.borrow().neighbours.clone();
+        let has_neighbours = self.neighbours.refresh(&neighbours).await;
         if let Some(node) = self.node.upgrade() {
             node.engines
                 .peers()
@@ -228,7 +264,7 @@ impl Members {
         }
         self.remove_gone(gone).await?;
         self.probe_all = false;
-        announced
+        announced.and(has_neighbours)
     }
 
     /// Removes the processes in `gone` from the registry, and deletes their sockets.
@@ -253,14 +289,25 @@ impl Members {
 
     /// Makes the apps of the registered `processes` callable here, and keeps those that answer directly.
     fn publish(&mut self, mut processes: Vec<RegisteredProcess>) {
-        let registered: BTreeSet<_> = processes.iter().map(|it| it.instance.id.clone()).collect();
+        let neighbours = self.neighbours.all();
+        let registered: BTreeSet<_> =
+            processes.iter().chain(&neighbours).map(|it| it.instance.id.clone()).collect();
         for known in self.published.drain(..).filter(|it| !registered.contains(&it.instance.id)) {
             match self.direct.route(&known.instance.id) {
                 Some(route) if route.is_open() => processes.push(known),
                 _ => self.sockets.remote().iter().for_each(|it| it.forget(&known.instance.id)),
             }
         }
+        self.published.clone_from(&processes);
+        processes.extend(neighbours);
         if let Some(store) = self.sockets.remote() {
+            for left in self
+                .channels
+                .keys()
+                .filter(|key| processes.iter().all(|it| it.instance.id != key.process))
+            {
+                store.forget(&left.process);
+            }
             self.direct.follow(&processes, store);
         }
         let mut channels = HashMap::new();
@@ -280,7 +327,9 @@ impl Members {
                 channels.insert(known, Arc::clone(&channel));
                 Some(channel)
             };
-            runtimes.extend(channel_to("", "", "http").map(|it| (instance.id.clone(), it)));
+            if self.home.may_have(&instance.id) {
+                runtimes.extend(channel_to("", "", "http").map(|it| (instance.id.clone(), it)));
+            }
             for App { id, namespace, protocol, profile, .. } in hosted {
                 let channel = protocol.as_ref().and_then(|protocol| {
                     let channel = channel_to(namespace, id, protocol)?;
@@ -299,7 +348,7 @@ impl Members {
                 });
             }
         }
-        (self.channels, self.published) = (channels, processes);
+        self.channels = channels;
         self.directory.set_peer_instances(apps);
         self.directory.set_runtimes(runtimes);
     }

@@ -14,8 +14,10 @@
 
 mod direct;
 mod forwarding;
+mod guests;
 mod heartbeats;
 mod members;
+mod neighbours;
 mod relay_drain;
 mod remote;
 mod resumable;
@@ -27,18 +29,23 @@ pub use sockets::connect;
 
 use super::{Node, cluster::ClusterFile};
 use crate::{
+    home::Home,
     settings::{cluster::ClusterSettings, node::StoreHost},
     stop_request, topic_tail,
 };
+use futures_util::future::join_all;
 use heartbeats::Heartbeats;
 use http::StatusCode;
 use members::Members;
 use outrigger_calls::Relay;
-use outrigger_coordination::{App, Instance, Registry, nodes::HeartbeatSettings};
+use outrigger_coordination::{
+    App, Instance, RegisteredProcess, Registry, RegistryError, nodes::HeartbeatSettings,
+};
 use outrigger_engine_remote::{ShareError, Shared};
 use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
+use outrigger_namespaces::process_name;
 use outrigger_server::{
     Listener, StoreRequests, Upgrades,
     registry::forward::{ForwardError, ForwardedRequest, ForwardedResponse},
@@ -70,6 +77,7 @@ const UPGRADED_MAX: usize = 4_096;
 /// The connection of this process to the other processes of its data folder.
 pub(crate) struct PeerProcesses {
     data: PathBuf,
+    home: Arc<Home>,
     sockets: Arc<PeerSockets>,
     /// The sockets: bound when the engine is opened, served once the node exists.
     open: Mutex<Option<Open>>,
@@ -89,10 +97,11 @@ pub(crate) struct PeerProcesses {
 impl PeerProcesses {
     pub(super) fn new(
         data: &Path,
+        home: &Arc<Home>,
         heartbeat_settings: HeartbeatSettings,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        let own = format!("{:016x}", world.random());
+        let own = process_name::new(home.sole_namespace(), world.random());
         let sockets = Arc::new(PeerSockets::new(data, own));
         Arc::new(Self {
             heartbeats: Heartbeats::new(
@@ -100,7 +109,8 @@ impl PeerProcesses {
                 heartbeat_settings,
                 Arc::clone(&world),
             ),
-            subscriptions: Subscriptions::new(Arc::clone(&sockets), Arc::clone(&world)),
+            subscriptions: Subscriptions::new(Arc::clone(&sockets), Arc::clone(&world)).at(home),
+            home: Arc::clone(home),
             data: data.to_owned(),
             sockets,
             open: Mutex::default(),
@@ -177,9 +187,18 @@ impl PeerProcesses {
         stop: CancellationToken,
     ) -> StoreRequests {
         self.expect_hosts();
-        let server = StoreServer::new(folder, Served::Single(space), Arc::clone(&self.world), stop);
+        let server = StoreServer::new(
+            folder,
+            Served::Single(space.clone()),
+            space,
+            Arc::clone(&self.world),
+            stop,
+        );
         self.store_server.get_or_init(|| Arc::downgrade(&server));
-        StoreRequests::new(move |request| Box::pin(Arc::clone(&server).handle(request)))
+        StoreRequests::new(move |mut request| {
+            let host = request.extensions_mut().remove().flatten();
+            Box::pin(Arc::clone(&server).handle(host, request))
+        })
     }
 
     pub(super) fn store_server(&self) -> Option<Arc<StoreServer>> {
@@ -339,6 +358,24 @@ impl std::fmt::Debug for PeerProcesses {
     }
 }
 
+/// The processes of `registry` that may be running, for a command at the data folder `data`. A registry also has crashed ones.
+///
+/// # Errors
+/// When the registry cannot be read.
+pub async fn running(
+    data: &Path,
+    registry: &Registry,
+    world: Arc<dyn World>,
+) -> Result<Vec<RegisteredProcess>, RegistryError> {
+    let peers = PeerProcesses::new(data, &Arc::default(), HeartbeatSettings::default(), world);
+    peers.reach_cluster(&ClusterSettings::default());
+    let probe = async |process: RegisteredProcess| {
+        (!peers.is_gone(&process.instance.id).await).then_some(process)
+    };
+    let probed = join_all(registry.processes().await?.into_iter().map(probe)).await;
+    Ok(probed.into_iter().flatten().collect())
+}
+
 /// The registry entry of this process.
 pub(super) fn local_instance(id: &str, world: &dyn World) -> Instance {
     Instance {
@@ -369,6 +406,7 @@ pub(crate) fn serve_http(
             RESUMABLE_EVENTS => serve_member_of_host,
             topic_tail::PROTOCOL => topic_tail::serve,
             forwarding::PROTOCOL => forwarding::serve,
+            guests::PROTOCOL => guests::serve,
             relay_drain::PROTOCOL => relay_drain::serve,
             stop_request::PROTOCOL => stop_request::serve,
             _ => return Err(StatusCode::NOT_FOUND),

@@ -12,6 +12,7 @@ use super::{
     resumable::{Resumable, promptly},
     sockets::{PeerSockets, connect},
 };
+use crate::home::Home;
 use outrigger_events::{Connection, Peers};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
@@ -47,6 +48,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 #[derive(Clone)]
 pub(super) struct Subscriptions {
     sockets: Arc<PeerSockets>,
+    home: Arc<Home>,
     /// By number: the streams that this process serves, each with the way to give it a new connection.
     served: Arc<Mutex<HashMap<u64, mpsc::Sender<UnixStream>>>>,
     serves_hosts: Arc<AtomicBool>,
@@ -58,11 +60,17 @@ impl Subscriptions {
     pub(super) fn new(sockets: Arc<PeerSockets>, world: Arc<dyn World>) -> Self {
         Self {
             sockets,
+            home: Arc::default(),
             served: Arc::default(),
             serves_hosts: Arc::default(),
             store: Arc::default(),
             world,
         }
+    }
+
+    /// The same, with connections only to the processes of `home`.
+    pub(super) fn at(self, home: &Arc<Home>) -> Self {
+        Self { home: Arc::clone(home), ..self }
     }
 
     async fn open(&self, process: &str) -> io::Result<Box<dyn Connection>> {
@@ -258,6 +266,9 @@ impl Peers for Subscriptions {
     }
 
     fn until_gone<'a>(&'a self, name: &'a str, may_move: bool) -> BoxFuture<'a, ()> {
+        if !self.home.may_have(name) {
+            return Box::pin(async {});
+        }
         let time = if may_move && self.has_hosts() { GONE_FOR } else { Duration::ZERO };
         Box::pin(self.until_missing_for(name, time))
     }
@@ -265,6 +276,9 @@ impl Peers for Subscriptions {
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         use io::ErrorKind::{ConnectionRefused, NotFound};
         Box::pin(async move {
+            if !self.home.may_have(name) {
+                return Err(NotFound.into());
+            }
             match self.open(name).await {
                 // One of another host is also missing while it attaches, or when only the way to it is cut.
                 Err(error)

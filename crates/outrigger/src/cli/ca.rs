@@ -105,9 +105,9 @@ struct TokenArgs {
         conflicts_with = "host"
     )]
     app_id: Option<String>,
-    /// The app's namespace.
-    #[arg(short, long, value_name = "NAME", default_value = "", conflicts_with = "store")]
-    namespace: String,
+    /// The app's namespace. With --store and --host: the isolated namespace that the host is bound to.
+    #[arg(short, long, value_name = "NAME")]
+    namespace: Option<String>,
     /// Create a token for runtimes of another host that use this data folder (`outrigger run --store`).
     #[arg(long, conflicts_with = "app_id")]
     store: bool,
@@ -260,7 +260,7 @@ impl Store {
             CaCommand::Retire(args) => {
                 show(args.output.format(), authority.retire(&args.fingerprint).await)
             }
-            CaCommand::Token(args) => token(&authority, &args).await,
+            CaCommand::Token(args) => token(&authority, &self.space, &args).await,
             CaCommand::Issue(args) => issue(&authority, &args).await,
             CaCommand::Join(args) => self.join(args).await,
             CaCommand::Export(_) => {
@@ -353,14 +353,25 @@ fn root_row(trust_domain: &str, root: &RootStatus) -> Value {
     })
 }
 
-async fn token(authority: &Authority, args: &TokenArgs) -> Outcome {
+async fn token(authority: &Authority, store: &Space, args: &TokenArgs) -> Outcome {
     let (namespace, app_id) = match &args.app_id {
-        Some(app_id) => (args.namespace.as_str(), app_id.as_str()),
+        Some(app_id) => (args.namespace.as_deref().unwrap_or_default(), app_id.as_str()),
+        None if args.namespace.is_some() && args.named.host.is_none() => {
+            return Err(Failure::new(
+                "OUTR-0001",
+                Exit::Usage,
+                "only the token of a named host can be bound to a namespace",
+            )
+            .help("add --host NAME"));
+        }
         None => STORE,
     };
     let made = match &args.named.host {
         Some(name) => authority
-            .host_token(name, args.named.ttl)
+            .host_token(
+                &host::token_name(store, name, args.namespace.as_deref()).await?,
+                args.named.ttl,
+            )
             .await
             .map(|(token, host)| (token, Some(host))),
         None => authority.token(namespace, app_id).await.map(|token| (token, None)),

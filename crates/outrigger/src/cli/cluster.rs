@@ -40,6 +40,9 @@ enum ClusterCommand {
     Token {
         #[command(flatten)]
         named: NamedHostArgs,
+        /// Bind the host's token to this isolated namespace. The store then refuses the host all else.
+        #[arg(long, value_name = "NAME", requires = "host", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        namespace: Option<String>,
         #[command(flatten)]
         common: CommonArgs,
     },
@@ -94,8 +97,8 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
         return rejoin(&folder, file.ok(), format, &context);
     }
     let file = file?;
-    if let ClusterCommand::Token { named, .. } = &subcommand {
-        return token(&file, named, common, &context).await;
+    if let ClusterCommand::Token { named, namespace, .. } = &subcommand {
+        return token(&file, named, namespace.as_deref(), common, &context).await;
     }
     let survey = Survey::take(&file, &context).await.map_err(failed)?;
     let command = match &subcommand {
@@ -144,6 +147,7 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
 async fn token(
     file: &ClusterFile,
     named: &NamedHostArgs,
+    namespace: Option<&str>,
     common: &CommonArgs,
     context: &Context,
 ) -> Outcome {
@@ -153,6 +157,10 @@ async fn token(
         output::done(format, &token, "token", &json!({ "token": token }));
         return Ok(ExitCode::SUCCESS);
     };
+    let name = &common
+        .data
+        .with_store(context, async |store| host::token_name(store, name, namespace).await)
+        .await??;
     let issue = async |list: HostList| list.issue(name, named.ttl).await;
     let host = host::with_list(&common.data, context, Some("IssueHostToken"), issue).await?;
     let key = HostKey::issue(&file.secret.0, &host.subject(), host.expires).map_err(failed)?;

@@ -14,6 +14,7 @@ use outrigger_command::{
     running::Running,
 };
 use outrigger_connectors::build_features;
+use outrigger_kernel::{AppName, DEFAULT_NAMESPACE};
 use outrigger_node::{
     cluster::ClusterFile,
     logging::{Sink, coloured},
@@ -364,7 +365,9 @@ fn resources(
 async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     let group = "names";
     let check = format!("{app} is found");
-    let (id, namespace) = app.split_once('.').unwrap_or((app, "default"));
+    let name = AppName::from_address(app, DEFAULT_NAMESPACE);
+    let id = name.id();
+    let namespace = name.namespace();
     let env = |name: &str| context.environment.get(name).map(ToOwned::to_owned);
     let files: Vec<_> = layers.list("config.paths").into_iter().map(Into::into).collect();
     let (configuration, issues) =

@@ -1,6 +1,9 @@
 //! `outrigger host`: the tokens of named hosts, of a cluster or of one host's store.
 
-use super::store::{CommonArgs, DataArgs, audit};
+use super::{
+    restored::store_failed,
+    store::{CommonArgs, DataArgs, audit},
+};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
@@ -9,6 +12,7 @@ use outrigger_command::{
 use outrigger_identity::{AuthorityError, HOST_TTL, HostCredential, HostEntry, HostList};
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::Space;
+use outrigger_namespaces::catalog;
 use outrigger_node::identity::source_failed;
 use outrigger_resources::spellings;
 use serde_json::{Value, json};
@@ -46,6 +50,21 @@ pub(super) struct NamedHostArgs {
     /// How long that host may use the store, from 10s to 3650d.
     #[arg(long, value_name = "TIME", default_value = "90d", requires = "host", value_parser = ttl)]
     pub(super) ttl: Duration,
+}
+
+/// The name of the tokens of `host`, which are bound to `namespace` if that is given.
+pub(super) async fn token_name(
+    store: &Space,
+    host: &str,
+    namespace: Option<&str>,
+) -> Result<String, Failure> {
+    let name =
+        namespace.map_or_else(|| host.to_owned(), |it| HostCredential::bound_name(host, it.trim()));
+    // The name may have been given in that form.
+    if let Some(bound) = HostCredential::namespace_in(&name) {
+        catalog::get(store, bound).await.map_err(store_failed)?.own_range(bound)?;
+    }
+    Ok(name)
 }
 
 fn ttl(text: &str) -> Result<Duration, String> {

@@ -5,6 +5,7 @@ use outrigger_command::{
     Context, Outcome,
     output::{self, Column, OutputArgs, OutputFormat},
 };
+use outrigger_kernel::non_default_namespace;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
@@ -65,7 +66,7 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
         output::note("nothing is running; start something with `outrigger run`");
     } else {
         let is_default =
-            |row: &Value| matches!(row["namespace"].as_str(), None | Some("" | "default"));
+            |row: &Value| row["namespace"].as_str().and_then(non_default_namespace).is_none();
         let count = COLUMNS.len() - usize::from(rows.iter().all(is_default));
         output::rows(args.output.format(), &COLUMNS[..count], &rows);
     }

@@ -4,6 +4,7 @@
 //! with the output that tools expect of Dapr's CLI). Data goes to stdout, everything else to stderr, and the exit code
 //! gives the kind of failure ([`outrigger_command::failure::Exit`]).
 
+mod app;
 mod argv;
 mod backup;
 mod blocks;
@@ -11,6 +12,7 @@ mod ca;
 mod check;
 mod clock;
 mod cluster;
+mod compact;
 mod completion;
 mod config;
 mod dapr_commands;
@@ -22,6 +24,7 @@ mod invoke;
 mod k8s;
 mod list;
 mod metadata;
+mod namespace;
 mod new;
 mod overview;
 mod policy;
@@ -108,6 +111,9 @@ enum CliCommand {
     Verify(backup::VerifyArgs),
     Cluster(cluster::ClusterArgs),
     Host(host::HostArgs),
+    Namespace(namespace::NamespaceArgs),
+    App(app::AppArgs),
+    Compact(compact::CompactArgs),
     Ca(ca::CaArgs),
     Check(check::CheckArgs),
     Doctor(doctor::DoctorArgs),
@@ -228,6 +234,9 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::Clock(args) => Box::pin(clock::run(args, context)),
         CliCommand::Verify(args) => Box::pin(backup::verify(args, context)),
         CliCommand::Host(args) => Box::pin(host::run(args, context)),
+        CliCommand::Namespace(args) => Box::pin(namespace::run(args, context)),
+        CliCommand::App(args) => Box::pin(app::run(args, context)),
+        CliCommand::Compact(args) => Box::pin(compact::run(args, context)),
         CliCommand::Ca(args) => Box::pin(ca::run(args, context)),
         CliCommand::Cluster(args) => Box::pin(cluster::run(args, context)),
         CliCommand::List(args) => Box::pin(list::run(args, context)),

@@ -20,7 +20,19 @@ const GROUPS: [(&str, &[&str]); 10] = [
     ),
     (
         "Commands to operate the store",
-        &["backup", "restore", "restored", "verify", "clock", "cluster", "host", "ca"],
+        &[
+            "backup",
+            "restore",
+            "restored",
+            "verify",
+            "compact",
+            "clock",
+            "cluster",
+            "host",
+            "ca",
+            "namespace",
+            "app",
+        ],
     ),
     ("Commands for installation", &["k8s", "completion", "version"]),
 ];

@@ -31,12 +31,8 @@ const STAGING: &str = "restoring";
 pub(super) struct RestoreArgs {
     /// The folder or URL that backups were taken to.
     location: String,
-    /// Restore up to this revision.
-    #[arg(long, value_name = "N", conflicts_with = "time")]
-    revision: Option<u64>,
-    /// Restore up to this time: 2026-11-21T10:30:00Z. The zone defaults to UTC, the time of day to midnight.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    time: Option<Timestamp>,
+    #[command(flatten)]
+    point: PointArgs,
     /// Restore into this empty database: postgres://USER@HOST/DATABASE [default: that of `outrigger run`].
     #[arg(long, value_name = "URL", conflicts_with = "data_dir")]
     store: Option<String>,
@@ -60,6 +56,41 @@ pub(super) struct RestoreArgs {
     output: OutputArgs,
 }
 
+/// The point to which a backup is restored.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(super) struct PointArgs {
+    /// Restore up to this revision.
+    #[arg(long, value_name = "N", conflicts_with = "time")]
+    revision: Option<u64>,
+    /// Restore up to this time: 2026-11-21T10:30:00Z. The zone defaults to UTC, the time of day to midnight.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    time: Option<Timestamp>,
+}
+
+impl PointArgs {
+    pub(super) fn goal(self) -> Goal {
+        match (self.revision, self.time) {
+            (Some(revision), _) => Goal::Revision(revision),
+            (None, Some(time)) => {
+                Goal::Time(Wall(u64::try_from(time.as_millisecond()).unwrap_or(0)))
+            }
+            (None, None) => Goal::Latest,
+        }
+    }
+}
+
+/// Says what a restore has left to the operator.
+pub(super) fn note_remains(unfinished: usize, missing: Option<&str>) {
+    if let Some(missing) = missing {
+        output::note(&format!("warning: {missing}"));
+    }
+    if unfinished > 0 {
+        output::note(&format!(
+            "work that was in progress waits for your decision ({unfinished}): `outrigger restored list`"
+        ));
+    }
+}
+
 /// Parses a timestamp. The zone defaults to UTC, in which commands print times, and the time of day to midnight.
 fn parse_time(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
@@ -72,11 +103,7 @@ fn parse_time(text: &str) -> Result<Timestamp, String> {
 
 pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     const WHAT: &str = "restored from";
-    let goal = match (args.revision, args.time) {
-        (Some(revision), _) => Goal::Revision(revision),
-        (None, Some(time)) => Goal::Time(Wall(u64::try_from(time.as_millisecond()).unwrap_or(0))),
-        (None, None) => Goal::Latest,
-    };
+    let goal = args.point.goal();
     let mut options = RestoreOptions::default();
     options.holds = args.hold;
     options.resumes = args.resume;
@@ -111,12 +138,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
         "revision",
         &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits, "unfinished": unfinished, "missing": missing }),
     );
-    missing.iter().for_each(|missing| output::note(&format!("warning: {missing}")));
-    if unfinished > 0 {
-        output::note(&format!(
-            "work that was in progress waits for your decision ({unfinished}): `outrigger restored list`"
-        ));
-    }
+    note_remains(unfinished, missing.as_deref());
     if is_archive {
         output::note(
             "give the restored store a new location for its backups: this one stays that of the old store",

@@ -8,7 +8,8 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output::{self, Column, OutputFormat},
 };
-use outrigger_keyspace::{Space, StoreFault};
+use outrigger_keyspace::Space;
+use outrigger_namespaces::catalog;
 use outrigger_node::BLOCKS;
 use outrigger_server::{
     Block,
@@ -69,6 +70,12 @@ struct Selection {
     common: CommonArgs,
 }
 
+/// The block and the range of a piece of work.
+struct Place {
+    recovery: &'static dyn Recovery,
+    range: Space,
+}
+
 const COLUMNS: [Column; 6] = [
     Column("ID", "id"),
     Column("KIND", "kind"),
@@ -82,7 +89,7 @@ fn row(work: &Unfinished, state: &str) -> Value {
     json!({ "id": work.id, "kind": work.kind, "appID": work.app, "name": work.name, "beganAt": output::time(work.began.0), "state": state })
 }
 
-pub(super) fn store_failed(fault: StoreFault) -> Failure {
+pub(super) fn store_failed(fault: impl std::fmt::Display) -> Failure {
     Failure::new("OUTR-0036", Exit::Unavailable, "the store cannot be used").why(fault)
 }
 
@@ -134,7 +141,7 @@ async fn release(space: &Space, format: OutputFormat, context: &Context) -> Outc
 }
 
 /// A completed instance has no result, so its parent must not go on.
-fn refuse_lone_children(found: &[(&dyn Recovery, Unfinished)]) -> Result<(), Failure> {
+fn refuse_lone_children(found: &[(Place, Unfinished)]) -> Result<(), Failure> {
     let selected = BTreeSet::from_iter(found.iter().map(|(_, work)| (&work.app, &work.id)));
     for (_, work) in found {
         if let Some((app, parent)) = &work.parent
@@ -157,16 +164,16 @@ impl Selection {
             && filters.iter().all(|(wanted, own)| wanted.as_ref().is_none_or(|it| it == own))
     }
 
-    async fn find(
-        &self,
-        space: &Space,
-    ) -> Result<Vec<(&'static dyn Recovery, Unfinished)>, Failure> {
+    async fn find(&self, space: &Space) -> Result<Vec<(Place, Unfinished)>, Failure> {
         let mut found = Vec::new();
-        for recovery in BLOCKS.iter().filter_map(Block::recovery) {
-            let all = recovery.unfinished(space, usize::MAX).await.map_err(store_failed)?;
-            found.extend(
-                all.into_iter().filter(|work| self.matches(work)).map(|work| (recovery, work)),
-            );
+        for range in catalog::spaces(space).await.map_err(store_failed)? {
+            for recovery in BLOCKS.iter().filter_map(Block::recovery) {
+                let all = recovery.unfinished(&range, usize::MAX).await.map_err(store_failed)?;
+                let place = || Place { recovery, range: range.clone() };
+                found.extend(
+                    all.into_iter().filter(|work| self.matches(work)).map(|work| (place(), work)),
+                );
+            }
         }
         Ok(found)
     }
@@ -216,8 +223,8 @@ impl Selection {
             Ruling::Undo => ("UndoRestored", "being undone"),
         };
         audit(space, operation, context).await;
-        let rulings =
-            stream::iter(&found).map(|(recovery, work)| recovery.rule(space, work, ruling));
+        let rulings = stream::iter(&found)
+            .map(|(place, work)| place.recovery.rule(&place.range, work, ruling));
         let results: Vec<_> = rulings.buffered(CONCURRENCY).collect().await;
         let rows = found.iter().zip(&results).map(|((_, work), result)| match result {
             Ok(()) => row(work, state),

@@ -1,16 +1,19 @@
 //! The store that an operator's command works on. The command joins the processes that share it, or else opens it.
 
+use super::restored::store_failed;
 use outrigger_command::{
     Context,
     failure::{Exit, Failure},
     output::OutputArgs,
 };
+use outrigger_coordination::{RegisteredProcess, Registry};
+use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_node::{
     backups::FORMAT_FILE,
     settings::{data_dir, flags::Flags, node::StoreDatabase},
 };
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 /// How long a runtime that takes the folder over from this process waits for the handover.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
@@ -51,6 +54,72 @@ impl DataArgs {
         }
         let database = StoreDatabase::of(&layers, &context.environment).transpose()?;
         Ok(database.map(|database| database.beside(&folder)))
+    }
+
+    /// Whether the settings name a store that is not in the data folder.
+    pub(super) fn is_elsewhere(&self, context: &Context) -> Result<bool, Failure> {
+        let (layers, _) = Flags::default().layers_in(context)?;
+        Ok(layers.text("data.store").is_some())
+    }
+
+    /// The processes in `registry` that may be running.
+    pub(super) async fn running(
+        &self,
+        registry: &Registry,
+        context: &Context,
+    ) -> Result<Vec<RegisteredProcess>, Failure> {
+        let folder = match self.held_database(context)? {
+            Some(database) => database.folder,
+            None => self.folder(context)?,
+        };
+        outrigger_node::peers::running(&folder, registry, context.world.clone())
+            .await
+            .map_err(store_failed)
+    }
+
+    /// Refuses a command while an app of `space` is running that it would pull the data from under.
+    pub(super) async fn check_stopped(
+        &self,
+        space: &Space,
+        is_affected: impl Fn(AppName<'_>) -> bool,
+        context: &Context,
+    ) -> Result<(), Failure> {
+        let processes = self.running(&Registry::new(space.clone()), context).await?;
+        let apps = processes
+            .iter()
+            .flat_map(|it| &it.apps)
+            .map(|app| AppName::new(&app.namespace, &app.id));
+        let names =
+            BTreeSet::from_iter(apps.filter(|app| is_affected(*app)).map(AppName::storage_name));
+        if names.is_empty() {
+            return Ok(());
+        }
+        let what = format!("these apps are running: {}", Vec::from_iter(names).join(", "));
+        Err(Failure::new("OUTR-0048", Exit::Usage, what).help("stop them first"))
+    }
+
+    /// Refuses a command that a running runtime of an earlier release would ignore.
+    pub(super) async fn check_upgraded(
+        &self,
+        store: &Space,
+        context: &Context,
+    ) -> Result<(), Failure> {
+        let registry = Registry::new(store.clone());
+        let earlier = registry.without_isolation().await.map_err(store_failed)?;
+        if earlier.is_empty() {
+            return Ok(());
+        }
+        let running = self.running(&registry, context).await?;
+        let Some(process) = running.iter().find(|it| earlier.contains(&it.instance.id)) else {
+            return Ok(());
+        };
+        let apps = Vec::from_iter(process.apps.iter().map(|app| &*app.id)).join(", ");
+        let what = format!(
+            "the runtime of {apps} (process {}) is of a release that lacks this feature",
+            process.instance.pid
+        );
+        Err(Failure::new("OUTR-0048", Exit::Usage, what)
+            .help("upgrade all nodes and runtimes of the store first"))
     }
 
     /// Runs `work` on the store.
@@ -105,4 +174,13 @@ pub(super) async fn audit(space: &Space, operation: &str, context: &Context) {
         request,
     )
     .await;
+}
+
+/// Refuses a deletion that was not confirmed with `--yes`.
+pub(super) fn check_confirmed(is_confirmed: bool, what: String) -> Result<(), Failure> {
+    if is_confirmed {
+        Ok(())
+    } else {
+        Err(Failure::new("OUTR-0001", Exit::Usage, what).help("confirm that with --yes"))
+    }
 }

@@ -133,7 +133,14 @@ pub(crate) async fn start(
         let _ = shutdown_sender.try_send((app, how));
     });
     let environment = options.environment.clone();
-    let node = Node::open(launch.node.clone(), environment, Arc::clone(world) as _, on_shutdown);
+    let namespaces = Vec::from_iter(launch.apps.iter().map(|app| &*app.settings.namespace));
+    let node = Node::open_in(
+        &namespaces,
+        launch.node.clone(),
+        environment,
+        Arc::clone(world) as _,
+        on_shutdown,
+    );
     node.check_names(launch.subject())?;
     node.open_store().await?;
     node.reserve_ports(launch.apps.iter().map(|app| &app.settings));
@@ -219,6 +226,10 @@ impl StartedRuntime {
                     SignalRequest::Reload => self.node.reload_now(),
                     SignalRequest::Interrupt | SignalRequest::Terminate => return ShutdownReason::Signal(received),
                 },
+                why = self.node.until_namespace_changes() => {
+                    tracing::error!(target: NOTICE, "{}", Failure::from(why));
+                    return ShutdownReason::StoreFailed;
+                }
                 reason = self.node.until_store_fails() => {
                     tracing::error!(target: NOTICE, "{}", store_failed(&self.node, &reason));
                     return ShutdownReason::StoreFailed;

@@ -9,7 +9,7 @@ use crate::{
 };
 use http::{HeaderMap, Method, Response, StatusCode};
 use outrigger_calls::{Body, CallError, Target};
-use outrigger_kernel::TraceContext;
+use outrigger_kernel::{TraceContext, non_default_namespace};
 use outrigger_work::Tracked;
 use percent_encoding::percent_decode;
 use std::{sync::Arc, time::Duration};
@@ -217,5 +217,5 @@ pub(super) fn callee_span(call: TraceContext) -> TraceContext {
 
 /// A namespace, unless it is the default one.
 fn named(namespace: &str) -> &str {
-    if namespace == "default" { "" } else { namespace }
+    non_default_namespace(namespace).unwrap_or_default()
 }

@@ -15,7 +15,7 @@ use outrigger_calls::{
     Alternate, Alternates, AppProtocol, AttemptLog, Body, CallError, CallPolicy, Caller,
     CanonicalPath, Forwarding, HeaderEdits, Invocation, ReplacedFailure, Target, Timeouts, body,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Kind, within};
+use outrigger_kernel::{BoxFuture, Deadline, Kind, namespace_or_default, within};
 use outrigger_resilience::Retry;
 use std::{
     fmt,
@@ -53,8 +53,7 @@ pub(crate) struct CallerIdentity {
 impl CallerIdentity {
     pub(crate) fn new(parts: &HostParts) -> Self {
         // An app without a namespace is in the one that access lists call "default".
-        let namespace = Some(&*parts.namespace).filter(|name| !name.is_empty());
-        let namespace = namespace.unwrap_or("default").to_owned();
+        let namespace = namespace_or_default(&parts.namespace).to_owned();
         let trust_domain = parts.configuration.access_control.trust_domain.clone();
         // Ids come from the command line and are plain; one that is not a valid header value becomes empty.
         let value = |text: &str| {

@@ -4,7 +4,7 @@ use super::{Backend, unusable};
 use crate::{ComponentPolicy, Components, storage_name};
 use http::Extensions;
 use outrigger_command::failure::Failure;
-use outrigger_kernel::World;
+use outrigger_kernel::{World, non_default_namespace};
 use outrigger_keyspace::Space;
 use outrigger_resilience::Policy;
 use outrigger_resources::{Component, ComponentBlock, Direction, Issue, Severity};
@@ -114,7 +114,7 @@ impl<'a> Assembly<'a> {
     /// The app's namespace, unless that is the default one.
     #[must_use]
     pub fn own_namespace(&self) -> Option<&'a str> {
-        Some(self.namespace).filter(|namespace| !matches!(*namespace, "" | "default"))
+        non_default_namespace(self.namespace)
     }
 
     /// The name under which the app's data is stored.

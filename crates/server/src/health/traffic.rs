@@ -4,7 +4,7 @@ use super::outages::Kind;
 use crate::host::Host;
 use http::Response;
 use outrigger_calls::{Body, CallError, CallPolicy, Phase as Stage};
-use outrigger_kernel::{Deadline, Kind as Problem, within};
+use outrigger_kernel::{AppName, Deadline, Kind as Problem, within};
 use outrigger_resilience::{Breaker, Forced, Phase};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -80,10 +80,11 @@ fn failed(host: &Host, callee: (&str, &str), threshold: u32, cause: String) {
 
 /// The address of a callee, which is given as id and namespace.
 fn name(host: &Host, (id, namespace): (&str, &str)) -> String {
-    let is_own = namespace.is_empty()
-        || namespace == &*host.namespace
-        || namespace == "default" && host.namespace.is_empty();
-    if is_own { id.to_owned() } else { format!("{id}.{namespace}") }
+    if namespace.is_empty() {
+        id.to_owned()
+    } else {
+        AppName::new(namespace, id).address_from(&host.namespace)
+    }
 }
 
 /// Follows the breakers of `host`, and forgets what is no longer called, until the future is dropped.

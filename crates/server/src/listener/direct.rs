@@ -1,19 +1,19 @@
 //! The mutual TLS listener for direct calls of the runtimes that share the store.
 //!
 //! They are trusted like processes of this machine ([`super::peers`]), since they could reach the same apps through the store's
-//! host.
+//! host. One that is bound to a namespace can only call as that namespace.
 
 use super::{
     Listener, Server, builder, connection,
     connection::{HOST_PING, Limits},
     hosts::{HANDSHAKE_WITHIN, HANDSHAKES_MAX},
-    peers::LIMITS,
+    peers::{LIMITS, prove_namespace},
     serve_until_end,
 };
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use outrigger_calls::{Body, DirectRoute, Relay, body};
-use outrigger_identity::{Revocations, Workload};
+use outrigger_calls::{Body, DirectRoute, ProvenNamespace, Relay, body};
+use outrigger_identity::{HostCredential, Revocations, Workload};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use rustls::{ServerConfig, pki_types::CertificateDer};
 use std::{sync::Arc, time::Duration};
@@ -65,6 +65,15 @@ pub fn serve_direct(
                     stream.get_ref().1.peer_certificates().filter(|chain| admits(chain))
                 {
                     let refused = revocations.refused(chain, workload.as_ref());
+                    let host = chain.first().and_then(|leaf| HostCredential::of(leaf));
+                    let proven =
+                        host.and_then(|host| Some(ProvenNamespace(host.namespace()?.into())));
+                    let answer = move |mut request| {
+                        if let Some(proven) = &proven {
+                            prove_namespace(&mut request, proven);
+                        }
+                        answer(request)
+                    };
                     let mut builder =
                         builder(&world, Limits { ping: HOST_PING, ..LIMITS }).http2_only();
                     builder.http2().initial_stream_window_size(STREAM_WINDOW);

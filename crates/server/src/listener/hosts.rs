@@ -86,7 +86,7 @@ pub struct StoreRequests(Arc<StoreHandler>);
 type StoreHandler = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync;
 
 impl StoreRequests {
-    /// Serves the requests with `handler`.
+    /// Serves the requests with `handler`. Each has the `Option<HostCredential>` of its sender as an extension.
     pub fn new(
         handler: impl Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>>
         + Send
@@ -149,7 +149,7 @@ pub enum SniTarget {
 enum Purpose {
     App(PeerIdentity),
     Authority(Authority, Option<Vec<CertificateDer<'static>>>),
-    Store(StoreRequests),
+    Store(StoreRequests, Option<HostCredential>),
     Refusal(Refused),
 }
 
@@ -294,7 +294,11 @@ impl HostServer {
                     (Purpose::Refusal(reason), REFUSAL_CONNECTION_MAX)
                 } else {
                     refused = revocations.refused(chain, Some(&workload));
-                    (Purpose::Store(requests), left.unwrap_or_default().min(REAUTHENTICATE_AFTER))
+                    let host = chain.first().and_then(|leaf| HostCredential::of(leaf));
+                    (
+                        Purpose::Store(requests, host),
+                        left.unwrap_or_default().min(REAUTHENTICATE_AFTER),
+                    )
                 }
             }
             SniTarget::App { namespace, app_id, skew, workload, .. } => {
@@ -335,7 +339,7 @@ impl HostServer {
         let Accepted { stream, purpose, peer_identity, lifetime, refused } = accepted;
         let full = "the connection limit is reached";
         let (connections, limits, linger) = match &purpose {
-            Purpose::App(_) | Purpose::Store(_) => (&self.connections, LIMITS, LINGER),
+            Purpose::App(_) | Purpose::Store(..) => (&self.connections, LIMITS, LINGER),
             Purpose::Authority(..) => (&self.enrolling, ENROL_LIMITS, ENROL_REQUEST_MAX),
             Purpose::Refusal(_) => (&self.enrolling, LIMITS, REFUSAL_CONNECTION_MAX),
         };
@@ -389,7 +393,7 @@ impl HostServer {
         }
     }
 
-    async fn answer(&self, purpose: &Purpose, request: Request<Incoming>) -> Response<Body> {
+    async fn answer(&self, purpose: &Purpose, mut request: Request<Incoming>) -> Response<Body> {
         match purpose {
             Purpose::App(identity) if Relay::is_peer_request(request.headers()) => {
                 self.forward(identity, request.map(body::streamed)).await
@@ -399,7 +403,10 @@ impl HostServer {
             {
                 self.enrol(authority, chain.as_deref(), request).await
             }
-            Purpose::Store(StoreRequests(answer)) => answer(request).await,
+            Purpose::Store(StoreRequests(answer), host) => {
+                request.extensions_mut().insert(host.clone());
+                answer(request).await
+            }
             Purpose::Refusal(refused) => refuse_host(refused),
             _ => plain(StatusCode::NOT_FOUND, "This port is for other runtimes of Outrigger.\n"),
         }

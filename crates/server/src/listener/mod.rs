@@ -61,7 +61,7 @@ pub use hosts::{
     REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, refuse_host,
     serve_hosts,
 };
-pub use peers::{Upgrade, Upgrades, serve_peers};
+pub use peers::{Upgrade, Upgrades, serve_guest, serve_peers};
 pub use scrape::serve_metrics;
 
 /// How long to wait before accepting again when the machine is out of file descriptors.

@@ -6,14 +6,15 @@
 
 use super::{
     Listener, Server, Socket, builder,
-    connection::{Limits, service},
+    connection::{Limits, connection, service},
     early_response::announcing_close,
     timeouts::{RequestCount, TimeoutStream},
 };
+use crate::names;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::{body::Incoming, upgrade::Upgraded};
 use hyper_util::{rt::TokioIo, server::conn::auto::upgrade::downcast};
-use outrigger_calls::{Body, Relay, body};
+use outrigger_calls::{Body, ProvenNamespace, Relay, body};
 use outrigger_kernel::{BoxFuture, World};
 use std::{sync::Arc, time::Duration};
 use tokio::net::UnixStream;
@@ -65,6 +66,35 @@ pub fn serve_peers(
         builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned()
     };
     Box::pin(server.serve(listener, stop, "peer connection", connect))
+}
+
+/// Serves the calls that the store relays from a host that is bound to `namespace`. That host gets no upgrades.
+pub fn serve_guest(
+    relay: Arc<Relay>,
+    namespace: &str,
+    world: &Arc<dyn World>,
+    stream: UnixStream,
+) -> BoxFuture<'static, ()> {
+    let proven = ProvenNamespace(namespace.into());
+    let answer = move |mut request: Request<Incoming>| {
+        prove_namespace(&mut request, &proven);
+        let relay = Arc::clone(&relay);
+        Box::pin(async move { announcing_close(request, |request| relay.answer(request)).await })
+    };
+    let socket: Socket = Either::Right(stream);
+    let served = connection(&builder(world, LIMITS), world, socket, answer);
+    Box::pin(async { drop(served.await) })
+}
+
+/// Attaches what the certificate of the sender proves, and lets the app see no other namespace of the caller.
+pub(super) fn prove_namespace(request: &mut Request<Incoming>, proven: &ProvenNamespace) {
+    let headers = request.headers_mut();
+    let names_caller = headers.remove(names::CALLER_NAMESPACE).is_some()
+        || headers.contains_key(names::CALLER_APP_ID);
+    if names_caller && let Ok(namespace) = HeaderValue::from_str(&proven.0) {
+        headers.insert(names::CALLER_NAMESPACE, namespace);
+    }
+    request.extensions_mut().insert(proven.clone());
 }
 
 /// Handles a request that is not a call: a protocol upgrade, or else an error.

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     backlog,
-    host::{Host, storage_name},
+    host::Host,
     metrics::{TEXT_TYPE, write_samples},
     names,
     problems::Apps,
@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use outrigger_calls::{Body, body};
-use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_kernel::{AppName, BoxFuture, DEFAULT_NAMESPACE, Deadline, within};
 use percent_encoding::percent_decode_str;
 use std::{sync::Arc, time::Duration};
 use tokio::net::TcpListener;
@@ -78,9 +78,7 @@ async fn metrics(host: &Arc<Host>) -> String {
 
 /// The backlog of `app`, which is `id`, `namespace/id` or `id.namespace`.
 async fn scale(host: &Arc<Host>, app: &str) -> (StatusCode, &'static str, String) {
-    let dotted = app.split_once('.').map(|(id, namespace)| (namespace, id));
-    let (namespace, id) = app.split_once('/').or(dotted).unwrap_or(("", app));
-    match backlog::signal(host, &storage_name(namespace, id)).await {
+    match backlog::signal(host, &AppName::parse(app, DEFAULT_NAMESPACE).storage_name()).await {
         Ok(signal) => (StatusCode::OK, names::JSON, serde_json::json!(signal).to_string()),
         Err(fault) => (StatusCode::SERVICE_UNAVAILABLE, TEXT_TYPE, format!("{fault}\n")),
     }

@@ -4,6 +4,7 @@
 //! is up to the apps, so the least recently used are evicted.
 
 use outrigger_calls::{CallFallback, CallPolicy, Target};
+use outrigger_kernel::{AppName, namespace_or_default};
 use outrigger_resilience::{Backoff, Matching, Retry};
 use std::{
     collections::BTreeMap,
@@ -106,7 +107,7 @@ impl CallPolicies {
 
     /// Empties the caches that may have responses of an app.
     pub fn clear_caches(&self, (id, namespace): (&str, &str), now: outrigger_kernel::Mono) {
-        let policies = [self.known(id), self.known(&format!("{id}.{namespace}"))];
+        let policies = [self.known(id), self.known(&AppName::new(namespace, id).address())];
         let caches = policies.iter().flatten().filter_map(|it| it.options().cache.as_ref());
         caches.for_each(|it| it.clear(now));
     }
@@ -163,7 +164,7 @@ impl CallPolicies {
 
     /// The policy of a target that is written as `id.namespace`.
     fn named_in_full(&self, app_id: &str, namespace: &str) -> Option<Arc<CallPolicy>> {
-        let namespace = if namespace.is_empty() { "default" } else { namespace };
+        let namespace = namespace_or_default(namespace);
         let from_id = self.named.range::<str, _>((Bound::Included(app_id), Bound::Unbounded));
         let mut rests =
             from_id.map_while(|(target, policy)| Some((target.strip_prefix(app_id)?, policy)));
@@ -183,7 +184,7 @@ impl CallPolicies {
     /// The policy for the app `app_id` of another namespace: that of `id.namespace`, or else the settings for that id, with separate breakers, budgets
     /// and limits, since it is another app.
     fn for_app_of(&self, namespace: &str, app_id: &str) -> Option<Arc<CallPolicy>> {
-        let derived = || self.derived_for(&format!("{app_id}.{namespace}"), Some(app_id));
+        let derived = || self.derived_for(&AppName::new(namespace, app_id).address(), Some(app_id));
         self.named_in_full(app_id, namespace).or_else(derived)
     }
 

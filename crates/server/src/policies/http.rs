@@ -7,10 +7,9 @@ use crate::{
     errors::{Fault, catalogue},
     http::{Exchange, Request, answer::Json},
     metrics::policies::word,
-    storage_name,
 };
 use outrigger_calls::{CallPolicy, Target};
-use outrigger_kernel::{Kind, Mono};
+use outrigger_kernel::{AppName, Kind, Mono};
 use outrigger_resilience::{Breaker, Forced};
 use std::sync::Arc;
 
@@ -96,10 +95,13 @@ fn as_called(host: &Host, target: &str) -> String {
     let Some((namespace, id)) = target.split_once('/').filter(|_| !target.contains(':')) else {
         return target.to_owned();
     };
-    let is_own = storage_name(namespace, id) == storage_name(&host.namespace, id);
     let is_endpoint = host.components.load().endpoint(id).is_some()
         || matches!(host.directory.resolve(id, namespace), Ok(Target::Endpoint(_)));
-    if is_own || is_endpoint { id.to_owned() } else { format!("{id}.{namespace}") }
+    if is_endpoint {
+        id.to_owned()
+    } else {
+        AppName::new(namespace, id).address_from(&host.namespace)
+    }
 }
 
 async fn find(x: &Exchange<'_>, target: &str) -> Result<TargetPolicy, Fault> {

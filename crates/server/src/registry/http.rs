@@ -10,7 +10,7 @@ use crate::{
     http::{Exchange, Request, answer::Json, query::LongPoll},
 };
 use outrigger_coordination::App;
-use outrigger_kernel::{Deadline, Wall};
+use outrigger_kernel::{Deadline, Wall, namespace_or_default};
 use std::time::Duration;
 
 /// How long a request waits for a change by default.
@@ -38,7 +38,8 @@ async fn get(
     let (id, namespace) = app.split_once('.').map_or((app, None), |(id, ns)| (id, Some(ns)));
     let matches = |one: &App| {
         app.is_empty()
-            || (one.id == id && namespace.is_none_or(|ns| or_default(&one.namespace) == ns))
+            || (one.id == id
+                && namespace.is_none_or(|ns| namespace_or_default(&one.namespace) == ns))
     };
     let mut instances = Vec::new();
     for node in &nodes {
@@ -63,10 +64,6 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn or_default(namespace: &str) -> &str {
-    if namespace.is_empty() { "default" } else { namespace }
-}
-
 fn instance(node: &RegisteredNode, app: &App) -> AppInstance {
     let suspected = node.status.as_ref().is_some_and(|status| status.suspected);
     let profile = &app.profile;
@@ -80,7 +77,7 @@ fn instance(node: &RegisteredNode, app: &App) -> AppInstance {
     let given = |word: &String| (!word.is_empty()).then(|| word.clone());
     AppInstance {
         app_id: app.id.clone(),
-        namespace: or_default(&app.namespace).to_owned(),
+        namespace: namespace_or_default(&app.namespace).to_owned(),
         health: health.to_owned(),
         weight: profile.weight,
         metadata: profile.metadata.clone(),

@@ -1,24 +1,17 @@
-//! A progress bar on a terminal, and a line now and then in a log.
+//! The progress of a search.
 
 use super::search::Results;
-use std::{
-    io::{IsTerminal, Write, stderr},
-    time::Duration,
-};
+use outrigger_command::progress::ProgressBar;
+use std::time::Duration;
 
-const BAR_WIDTH: usize = 24;
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
-const ERASE_LINE: &str = "\r\x1b[K";
-
-/// The bar is erased when this is dropped.
 pub(super) struct Progress {
     budget: Duration,
-    next_line_at: Duration,
+    bar: ProgressBar,
 }
 
 impl Progress {
     pub(super) fn new(budget: Duration) -> Self {
-        Self { budget, next_line_at: LOG_INTERVAL }
+        Self { budget, bar: ProgressBar::default() }
     }
 
     pub(super) fn show(&mut self, results: &Results) {
@@ -35,27 +28,12 @@ impl Progress {
                 results.findings.len()
             ),
         };
-        if stderr().is_terminal() {
-            let share = (done as f64 / all.max(1) as f64)
-                .max(results.took.div_duration_f64(self.budget))
-                .min(1.0);
-            let bar = "#".repeat((share * BAR_WIDTH as f64) as usize);
-            drop(write!(stderr(), "{ERASE_LINE}[{bar:-<BAR_WIDTH$}] {text}"));
-        } else if results.took >= self.next_line_at {
-            self.next_line_at = results.took + LOG_INTERVAL;
-            outrigger_command::output::note(&text);
-        }
+        let share =
+            (done as f64 / all.max(1) as f64).max(results.took.div_duration_f64(self.budget));
+        self.bar.show(share, &text, results.took);
     }
 
     pub(super) fn clear(&self) {
-        if stderr().is_terminal() {
-            drop(write!(stderr(), "{ERASE_LINE}"));
-        }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        self.clear();
+        self.bar.clear();
     }
 }

@@ -215,7 +215,7 @@ pub(super) async fn call(
 fn add_headers(host: &Host, trace: &Trace, headers: &mut HeaderMap) {
     trace.write(headers, host.telemetry.exports());
     if headers.contains_key(names::IDEMPOTENCY_KEY) {
-        let namespace = if host.namespace.is_empty() { "default" } else { &host.namespace };
+        let namespace = host.name().namespace();
         for (name, value) in
             [(names::CALLER_NAMESPACE, namespace), (names::CALLER_APP_ID, &host.app_id)]
         {

@@ -14,6 +14,7 @@ export type EdgeList = Schemas["EdgeList"];
 export type Problem = Schemas["ListedProblem"];
 export type ProblemList = Schemas["ProblemList"];
 export type Instance = Schemas["AppInstance"];
+export type NamespaceStatus = Schemas["NamespaceStatus"];
 export type Registry = Schemas["RegistryListing"];
 export type Metadata = Pick<Schemas["RuntimeMetadata"], "components" | "subscriptions">;
 /** Only the console's own port serves this, so the document does not have it. */

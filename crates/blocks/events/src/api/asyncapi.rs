@@ -125,7 +125,7 @@ async fn get(
     for (name, component) in x.host.components.load_full().of::<PubsubComponent>() {
         let AnyBroker::Embedded(broker) = &component.broker else { continue };
         for stats in broker.stats().await.map_err(|error| unreadable(&error))? {
-            if component.scopes.can_subscribe(&x.host.app_id, &stats.topic) {
+            if component.can_subscribe(&x.host.app_id, &stats.topic) {
                 let groups = stats.groups.into_iter().map(|group| group.group).collect();
                 let traffic = AsyncApiTraffic { groups, published: stats.published };
                 channel(&mut channels, &stats.topic).traffic.insert(name.to_owned(), traffic);

@@ -17,6 +17,7 @@ mod metadata;
 mod observed;
 mod operation;
 pub(crate) mod problems;
+pub(crate) mod protections;
 pub mod pull;
 pub(crate) mod queues;
 pub(crate) mod readers;
@@ -36,12 +37,17 @@ pub use upcast::upcast_all;
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 
-pub(crate) static ROUTES: &[&[Route]] =
-    &[http::ROUTES, topics::ROUTES, pull::ROUTES, dead_letters::ROUTES, asyncapi::ROUTES];
+pub(crate) static ROUTES: &[&[Route]] = &[
+    http::ROUTES,
+    topics::ROUTES,
+    protections::ROUTES,
+    pull::ROUTES,
+    dead_letters::ROUTES,
+    asyncapi::ROUTES,
+];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS];
 
 /// See [`crate::SubscribeOptions::instance_of`].
 fn instance_of(host: &outrigger_server::Host) -> (String, String) {
-    let namespace = if host.namespace.is_empty() { "default" } else { &host.namespace };
-    (format!("{}.{namespace}", host.app_id), host.metadata.profile().borrow().version.clone())
+    (host.name().address(), host.metadata.profile().borrow().version.clone())
 }

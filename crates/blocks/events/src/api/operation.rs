@@ -191,8 +191,12 @@ impl<'a> Topic<'a> {
             let message = format!("topic is empty in pubsub {pubsub}");
             return Err(topic.fault(&codes::TOPIC_EMPTY, message));
         }
-        if !topic.component.scopes.can_publish(&host.app_id, name) {
-            let message = format!("topic {name} is not allowed for app id {}", host.app_id);
+        if !topic.component.can_publish(&host.app_id, name) {
+            let message = format!(
+                "topic {name} is not allowed for app id {}{}",
+                host.app_id,
+                topic.component.protected_by(name)
+            );
             return Err(topic.fault(&codes::PUBSUB_FORBIDDEN, message).with("topic", name));
         }
         if topic.component.streams.contains(name) != has_streams {

@@ -22,7 +22,7 @@ pub(super) const LATE_AFTER: Duration = Duration::from_secs(60);
 /// How the names of the groups of `outrigger topic tail` begin.
 const TAIL_GROUP: &str = "outrigger-tail-";
 /// How the name of a broker with copies of dead letters ends.
-const COPIES: &str = "/dead-letters";
+pub(crate) const COPIES: &str = "/dead-letters";
 /// How many queues of an outbox are searched for their app.
 const QUEUES_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 

@@ -5,6 +5,7 @@
 
 use super::PubsubComponent;
 use crate::{AnyBroker, Broker, survey::Registered};
+use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Host,
@@ -120,5 +121,5 @@ impl Readers {
 }
 
 fn id_of(app: &str) -> &str {
-    app.split_once('/').map_or(app, |(_, id)| id)
+    AppName::from_storage_name(app).id()
 }

@@ -117,7 +117,7 @@ impl EmbeddedBroker {
 
     /// Checks that the app may publish to `topic`.
     pub fn may_publish(&self, host: &Host, topic: &str) -> Result<(), Fault> {
-        let may = self.component.scopes.can_publish(&host.app_id, topic);
+        let may = self.component.can_publish(&host.app_id, topic);
         if may { Ok(()) } else { Err(forbidden(host, &self.component.name, topic)) }
     }
 }
@@ -129,7 +129,7 @@ pub(super) fn subscribable(
     topic: &str,
 ) -> Result<Arc<PubsubComponent>, Fault> {
     let component = find(host, name)?;
-    let may = component.scopes.can_subscribe(&host.app_id, topic);
+    let may = component.can_subscribe(&host.app_id, topic);
     if may { Ok(component) } else { Err(forbidden(host, name, topic)) }
 }
 
@@ -161,8 +161,7 @@ async fn list(
     let [pubsub] = request.path()?;
     let EmbeddedBroker { component, broker } = EmbeddedBroker::find(x.host, &pubsub)?;
     let stats = broker.stats().await.map_err(|error| unreadable(&error))?;
-    let seen =
-        stats.iter().filter(|one| component.scopes.can_subscribe(&x.host.app_id, &one.topic));
+    let seen = stats.iter().filter(|one| component.can_subscribe(&x.host.app_id, &one.topic));
     let topics = seen.map(|one| TopicSummary { counts: one.into(), groups: one.groups.len() });
     Ok(Json(TopicList { topics: topics.collect() }))
 }

@@ -54,7 +54,8 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
         let Ok(store) = store(shared) else { return Ok(true) };
         (range, any) = (range.after(&last.key), true);
         let (mut names, mut marks, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
-        let pinned_after = pins::pinned_after(&*snapshot).await?;
+        let pinned_after =
+            pins::pinned_after(&*space.whole().snapshot(Level::Linearizable).await?).await?;
         let location = store.location();
         let mut relocations = Vec::new();
         for entry in page.entries {

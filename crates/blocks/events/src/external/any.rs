@@ -17,7 +17,7 @@ use crate::{
     publish::check_name,
     relay::Outgoing,
 };
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, DEFAULT_NAMESPACE, Deadline, World, within};
 use outrigger_keyspace::{ReadError, Space};
 use outrigger_work::Tracker;
 use std::{fmt, sync::Arc, time::Duration};
@@ -226,7 +226,7 @@ impl External {
         let scoped = namespace.map_or_else(|| name.to_owned(), |it| format!("{it}/{name}"));
         let unscoped = namespace.map(|_| name.to_owned());
         let copies = format!("{name}/dead-letters");
-        let copies_of = Some(namespace.unwrap_or("default").to_owned());
+        let copies_of = Some(namespace.unwrap_or(DEFAULT_NAMESPACE).to_owned());
         let settings = BrokerSettings { copies_of, ..BrokerSettings::default() };
         let dead_letters = Copies::new(Broker::open(space.clone(), &copies, settings));
         let outgoing =

@@ -13,6 +13,7 @@ use outrigger_command::{
     output::{self, Column, OutputFormat},
     target::ClientArgs,
 };
+use outrigger_kernel::non_default_namespace;
 use outrigger_resources::{Manifest, Severity, manifests};
 use outrigger_server::http::Operation;
 use serde_json::{Value, json};
@@ -108,8 +109,8 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
             .as_str()
             .ok_or_else(|| wrong("metadata.name is missing, or is not text".to_owned()))?
             .to_owned();
-        if json["metadata"]["namespace"].as_str().is_some_and(|it| !matches!(it, "" | "default")) {
-            let why = "all namespaces share the names of SLOs: leave out metadata.namespace, give each SLO a name of its own, and name its app as NAMESPACE/ID";
+        if json["metadata"]["namespace"].as_str().and_then(non_default_namespace).is_some() {
+            let why = "all namespaces share the names of SLOs unless they are isolated: leave out metadata.namespace, give each SLO a name of its own, and name its app as NAMESPACE/ID";
             return Err(wrong(why.to_owned()));
         }
         let spec = serde_json::from_value(json["spec"].take())

@@ -18,7 +18,13 @@ impl Factory for LockFactory {
 
     fn build(&self, assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<Vec<String>, Failure> {
         let prefix = match KeyPrefix::parse(spec.settings.text("keyPrefix")) {
-            // Locks have no namespace prefix, so the word is taken literally.
+            Ok(KeyPrefix::Namespace)
+                if spec.backend == Backend::External
+                    && assembly.is_namespace_scoped(spec, "locks", true)? =>
+            {
+                KeyPrefix::Namespace
+            }
+            // Dapr's locks have no namespace prefix, and take the word literally.
             Ok(KeyPrefix::Namespace) => KeyPrefix::Literal("namespace".to_owned()),
             prefix => prefix.map_err(|error| unusable(spec.component, &error))?,
         };

@@ -13,7 +13,7 @@ use crate::{
     tables::{App, Phase, Rollout, Step},
 };
 use outrigger_calls::WorkKind;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, Wall};
 use outrigger_resilience::rollout::OUTCOMES_MIN;
 use outrigger_resources::spellings;
 use outrigger_server::{
@@ -152,7 +152,7 @@ fn shown((namespace, id): &App, rollout: &Rollout, seen: &Seen, now: Wall) -> Ro
             listed.map(of_kind)
         });
     RolloutStatus {
-        app: if namespace == "default" { id.clone() } else { format!("{id}.{namespace}") },
+        app: AppName::new(namespace, id).address_from(DEFAULT_NAMESPACE),
         version: rollout.version.clone(),
         phase: rollout.phase(),
         percent: rollout.percent(),

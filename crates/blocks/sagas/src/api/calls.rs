@@ -7,7 +7,7 @@ use outrigger_calls::{
     body::{self, CollectError},
     identity,
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{AppName, Deadline};
 use outrigger_resources::{
     json::{Json, without_bom},
     spellings::url,
@@ -59,7 +59,7 @@ impl Call<'_> {
 
     fn meaning_of_missing_route(&self, app: &str) -> Kind {
         let (id, namespace) = self.id_and_namespace(app);
-        match self.host.directory.split(&format!("{id}.{namespace}")) {
+        match self.host.directory.split(&AppName::new(namespace, id).address()) {
             // The other version may have it, and retries reach both.
             Some(split) if split.new.is_some() => Kind::Denied,
             // It says nothing about an earlier attempt, which another version may have handled.
@@ -68,8 +68,8 @@ impl Call<'_> {
     }
 
     fn id_and_namespace<'n>(&'n self, app: &'n str) -> (&'n str, &'n str) {
-        let own = &*self.host.namespace;
-        app.split_once('.').unwrap_or((app, if own.is_empty() { "default" } else { own }))
+        let app = AppName::from_address(app, &self.host.namespace);
+        (app.id(), app.namespace())
     }
 
     /// Asks again before an interruption enters the history, where it fails a step that can be given up. `None` if nothing is learnt.

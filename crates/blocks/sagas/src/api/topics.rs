@@ -11,7 +11,7 @@ use outrigger_events::{
     AnyBroker, Consumer, Delivery, EventIdentity, SubscribeOptions, SubscriptionHandle, Verdict,
     api::{HandledBy, PubsubComponent, in_process, retry_policy},
 };
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, Wall, non_default_namespace};
 use outrigger_resources::{
     json::{Json, without_bom},
     saga::{TopicName, Trigger},
@@ -41,9 +41,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let (topic, purpose, dead_letter_topic) = match duty {
         // The app of the same id in another namespace would take a share of the replies.
-        Duty::Replies(topic) => match &*host.namespace {
-            "" | "default" => (topic, "saga-replies".to_owned(), None),
-            namespace => (topic, format!("{namespace}--saga-replies"), None),
+        Duty::Replies(topic) => match non_default_namespace(&host.namespace) {
+            None => (topic, "saga-replies".to_owned(), None),
+            Some(namespace) => (topic, format!("{namespace}--saga-replies"), None),
         },
         Duty::Trigger { name, suffix, trigger, .. } => {
             let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
@@ -101,6 +101,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
             biased;
             () = stages.stop.cancelled() => {}
             () = handle.ended() => {}
+            () = component.until_forbidden(&host.app_id, &topic.topic) => {}
             () = changed => {}
         }
         handle.stop(PAUSE).await;
@@ -117,7 +118,7 @@ async fn subscribe(
     let app = &*reader.host.app_id;
     let component =
         component.ok_or_else(|| format!("the app has no pub/sub component {pubsub}"))?;
-    if !component.scopes.can_subscribe(app, topic) {
+    if !component.can_subscribe(app, topic) {
         return Err(
             "the scopes of the component do not allow the app to subscribe to it".to_owned()
         );

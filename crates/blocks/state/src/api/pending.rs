@@ -5,7 +5,7 @@
 use super::codes;
 use crate::tables::{MARKS, Mark, Tail};
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{AppName, Deadline, non_default_namespace, within};
 use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, StoreFault, limits};
 use outrigger_resources::spellings::url;
 use outrigger_server::{
@@ -77,11 +77,18 @@ pub fn marks(
 ) -> Result<(Vec<Bytes>, Bytes), Fault> {
     let (found, _) = super::operation::components_of(&host.components.load(), store)?;
     let store = &*found.name;
-    let (app, namespace) = match app.split_once('.') {
-        Some((app, named)) if storage_name(named, app) != storage_name(&host.namespace, app) => {
-            (app, if named == "default" { "" } else { named })
-        }
-        named => (named.map_or(app, |(app, _)| app), &*host.namespace),
+    let target = AppName::from_address(app, &host.namespace);
+    if host.directory.is_across_border(&host.namespace, target) {
+        return Err(malformed(&format!(
+            "the keys of {app} cannot be locked across the border of an isolated namespace"
+        )));
+    }
+    let app = target.id();
+    // A key prefix tells the namespace `default` from none.
+    let namespace = if target.is_in(&host.namespace) {
+        &host.namespace
+    } else {
+        non_default_namespace(target.namespace()).unwrap_or_default()
     };
     let stored = keys.iter().map(|key| {
         let physical = found.prefix.physical(app, namespace, store, key);

@@ -1,15 +1,16 @@
 //! [`Scope`]: keys of a state store that belong to another block, and that the state API cannot name.
 
 use super::{
+    StateComponent,
     operation::{StateStore, TRANSACT, WriteOptions, find},
     search::Search,
 };
 use crate::{AnyStore, Capabilities, Change, Item, KEY_SEPARATOR, StoredKey};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::{AppName, BoxFuture, Deadline};
 use outrigger_keyspace::Space;
-use outrigger_server::{Host, errors::Fault, http::Exchange, trace::Trace};
+use outrigger_server::{Component, Components, Host, errors::Fault, http::Exchange, trace::Trace};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// The most entries of a page.
@@ -27,6 +28,23 @@ impl AnyStore {
     }
 }
 
+/// How the keys of an app's [`Scope`]s begin in an external store whose component wants the namespace in them.
+#[derive(Debug)]
+pub(crate) struct NamespacedScopes(pub(crate) String);
+
+impl Component for NamespacedScopes {}
+
+impl StateComponent {
+    /// How the keys of an app's [`Scope`]s begin in this one of its `components`.
+    #[must_use]
+    pub fn scope_prefix(&self, components: &Components, app: AppName<'_>) -> String {
+        match components.of::<NamespacedScopes>().get(&*self.name) {
+            Some(scopes) => scopes.0.clone(),
+            None => self.store.scope_prefix(app.namespace(), app.id()),
+        }
+    }
+}
+
 /// A page of keys with their items, and the token for the next page.
 type Listing = (Vec<(String, Item)>, Option<String>);
 
@@ -38,7 +56,7 @@ impl<'a> Scope<'a> {
     pub fn open(host: &'a Host, trace: &'a Trace, name: &str, start: &str) -> Result<Self, Fault> {
         let mut store = find(host, trace, name)?.without_cache();
         store.scope =
-            Some(store.component.store.scope_prefix(&host.namespace, &host.app_id) + start);
+            Some(store.component.scope_prefix(&host.components.load(), host.name()) + start);
         Ok(Self(store))
     }
 

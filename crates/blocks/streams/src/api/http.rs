@@ -98,7 +98,7 @@ pub(super) async fn readable(
     topic: &str,
 ) -> Result<EmbeddedBroker, Fault> {
     let embedded = EmbeddedBroker::find(host, pubsub)?;
-    if !embedded.component.scopes.can_subscribe(&host.app_id, topic) {
+    if !embedded.component.can_subscribe(&host.app_id, topic) {
         embedded.may_publish(host, topic)?;
     }
     if !embedded.component.streams.contains(topic) {
@@ -345,13 +345,10 @@ async fn topics(
 ) -> Result<Json<StreamTopics>, Fault> {
     let EmbeddedBroker { component, broker } = EmbeddedBroker::find(x.host, &request.path()?[0])?;
     let kept = broker.kept_topics().await.map_err(|error| fault("list the topics", error))?;
-    let (all, scopes, app) = (
-        kept.into_iter().chain(component.streams.clone()).collect::<BTreeSet<_>>(),
-        &component.scopes,
-        &x.host.app_id,
-    );
+    let all = BTreeSet::from_iter(kept.into_iter().chain(component.streams.clone()));
+    let app = &x.host.app_id;
     let topics = all
         .into_iter()
-        .filter(|topic| scopes.can_subscribe(app, topic) || scopes.can_publish(app, topic));
+        .filter(|topic| component.can_subscribe(app, topic) || component.can_publish(app, topic));
     Ok(Json(StreamTopics { topics: topics.collect() }))
 }

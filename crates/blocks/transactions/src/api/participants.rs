@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, header};
 use outrigger_bindings::{BindingError, Statement, TwoPhase, api::BindingComponent};
 use outrigger_calls::body;
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{AppName, BoxFuture};
 use outrigger_resources::json::Json;
 use outrigger_server::{Host, calls::http::HttpCall, errors::Effect, names, trace::Trace};
 use serde_json::json;
@@ -43,11 +43,9 @@ impl HostParticipants {
     ) -> Result<(), No> {
         let (host, Branch { name, transaction, party, deadline }) =
             (self.host().map_err(No::Refused)?, branch);
-        let namespace = if host.namespace.is_empty() { "default" } else { &host.namespace };
-        let coordinator = match party.name.split_once('.') {
-            Some((_, other)) if other != namespace => format!("{}.{namespace}", host.app_id),
-            _ => host.app_id.to_string(),
-        };
+        let coordinator = host
+            .name()
+            .address_from(AppName::from_address(&party.name, &host.namespace).namespace());
         let content = Json::from(
             json!({ "branch": name, "transaction": transaction.id, "coordinator": coordinator }),
         );

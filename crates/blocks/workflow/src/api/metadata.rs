@@ -18,7 +18,7 @@ pub(crate) fn add(host: &Host, metadata: &mut pb::GetMetadataResponse) {
     }
     // Dapr runs workflows as actors of these types, and clients wait for them to be listed. Retention needs no worker here.
     let (instances, activities) = workflows.0.workers.in_flight();
-    let namespace = if host.namespace.is_empty() { "default" } else { &host.namespace };
+    let namespace = host.name().namespace();
     for (kind, active) in [("workflow", instances), ("activity", activities), ("retentioner", 0)] {
         let r#type = format!("dapr.internal.{namespace}.{}.{kind}", host.app_id);
         metadata.active_actors_count.push(pb::ActiveActorsCount { r#type, count: count(active) });

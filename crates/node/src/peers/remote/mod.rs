@@ -12,13 +12,14 @@
 //! workflows, calls and heartbeats.
 //!
 //! This needs a separate identity ([`outrigger_identity::STORE`]), for which `outrigger ca token --store` creates a
-//! token. It grants the same access as a process of the same user on that host.
+//! token. It grants the same access as a process of the same user on that host, unless it is [bound](binding) to a namespace.
 //!
 //! In a cluster every node is such a host, and the cluster's secret replaces the identity. A runtime without data
 //! attaches to one node, and to another when that one fails or cannot serve. Every runtime, including a node's, reaches a process
 //! through that process's node, if need be by way of a second node. Calls take this way only if there is no [direct](super::direct) one.
 
 mod absence;
+mod binding;
 mod certificate;
 mod choice;
 mod hosts;
@@ -203,6 +204,7 @@ impl RemoteStore {
         hosts.folder = Some(host.folder.clone());
         let place = (hosts, direct, String::new());
         let store = Self::new(place, expiry.clone(), own.proxies(), refused_sockets, world);
+        binding::check_own(store.host().as_ref(), own.own())?;
         let attached = store.attach_at_start(host, own).await?;
         let (engine, stop) = (SocketPath::of_folder(folder).listen()?, &store.stop);
         store.spawn(
@@ -261,6 +263,13 @@ impl RemoteStore {
             }
             self.world.sleep(PAUSE).await;
         }
+    }
+
+    /// The token of this host, if it has one.
+    fn host(&self) -> Option<HostCredential> {
+        self.credential
+            .clone()
+            .or_else(|| self.direct.callers.workload.as_ref()?.credentials().host())
     }
 
     /// The name or address at which other hosts reach this one; `None` while this process is not attached.

@@ -10,17 +10,19 @@
 //! | `POST heartbeat/<process>` | one heartbeat for a process |
 //! | `GET nodes` | the store's [`Nodes`] |
 //! | `GET leads/<address>` | 204 from the leader, if the node there answers it |
-//! | `via/<address>/<request>` | the node there, for a runtime that does not reach it; only `processes` and `heartbeat` |
+//! | `via/<address>/<request>` | the node there, for a runtime that does not reach it; only `processes`, `guests` and `heartbeat` |
+//! | `POST guests/<process>/<namespace>` | the socket of a process, for a [guest](guests) |
 
 use super::{
     super::{
-        relay_drain,
+        guests, relay_drain,
         sockets::{Open, PeerSockets, connect},
     },
-    BASE,
+    BASE, binding,
     hosts::{Nodes, StoreHosts},
     streams,
 };
+use crate::BLOCKS;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Method, Request, Response, StatusCode};
@@ -28,9 +30,11 @@ use hyper::body::Incoming;
 use outrigger_calls::{Body, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
 use outrigger_engine_raft::{Cluster, NodeStatus};
-use outrigger_engine_remote::{RemoteRequests, SocketPath};
+use outrigger_engine_remote::{RemoteRequests, Server, SocketPath};
+use outrigger_identity::HostCredential;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Level, Space};
+use outrigger_namespaces::{CatalogFollower, Confined, process_name};
 use serde_json::json;
 use std::{
     collections::HashMap,
@@ -61,6 +65,9 @@ pub(crate) struct StoreServer {
     folder: PathBuf,
     sockets: PeerSockets,
     store: Served,
+    catalog: Arc<CatalogFollower>,
+    /// By namespace: the server of the engine for the hosts that are bound to it.
+    confined: Mutex<HashMap<String, Server>>,
     attached: Mutex<HashMap<String, Attached>>,
     /// Whether no process is attached, and the last one has fallen silent instead of leaving.
     pub(crate) is_cut_off: watch::Sender<bool>,
@@ -90,6 +97,7 @@ impl StoreServer {
     pub(crate) fn new(
         folder: &Path,
         store: Served,
+        space: Space,
         world: Arc<dyn World>,
         stop: CancellationToken,
     ) -> Arc<Self> {
@@ -98,6 +106,8 @@ impl StoreServer {
             folder,
             sockets,
             store,
+            catalog: CatalogFollower::new(space, stop.clone()),
+            confined: Mutex::default(),
             attached: Mutex::default(),
             is_cut_off: watch::Sender::default(),
             leaving: CancellationToken::new(),
@@ -123,9 +133,31 @@ impl StoreServer {
         join_all(processes.iter().map(drain)).await;
     }
 
-    pub(crate) async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
-        let path = request.uri().path().strip_prefix(BASE).unwrap_or_default().to_owned();
-        let (what, process) = path.split_once('/').unwrap_or((&path, ""));
+    /// Answers a request of the runtime that has shown the certificate of `host`.
+    pub(crate) async fn handle(
+        self: Arc<Self>,
+        host: Option<HostCredential>,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
+        let path = request.uri().path().strip_prefix(BASE).unwrap_or_default();
+        let bound = host.as_ref().and_then(HostCredential::namespace);
+        let path = bound.map_or_else(
+            || Some(path.to_owned()),
+            |it| binding::confine(it, request.method(), path),
+        );
+        match path {
+            Some(path) => self.answer(bound, &path, request).await,
+            None => status(StatusCode::FORBIDDEN),
+        }
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        bound: Option<&str>,
+        path: &str,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
+        let (what, process) = path.split_once('/').unwrap_or((path, ""));
         match (what, &self.store) {
             ("nodes", _) => {
                 let nodes = json!(self.nodes().await);
@@ -137,6 +169,7 @@ impl StoreServer {
             ("via", Served::Node(node, others)) => {
                 return pass_on(node, others, process, request).await.unwrap_or_else(failed);
             }
+            ("guests", _) => return self.guest(process, request).await.unwrap_or_else(failed),
             _ => {}
         }
         if what != "engine" && !streams::is_process(process) {
@@ -145,7 +178,7 @@ impl StoreServer {
         let is_read = request.method() == Method::GET;
         let body = body::streamed(request.into_body());
         let result = match what {
-            "engine" => self.engine(body).await,
+            "engine" => self.engine(bound, body).await,
             "processes" if is_read => {
                 let gone = self.sockets.is_gone(process).await;
                 Ok(status(if gone { StatusCode::NOT_FOUND } else { StatusCode::NO_CONTENT }))
@@ -161,7 +194,7 @@ impl StoreServer {
             "attach" if !self.is_attached(process) && !self.sockets.is_gone(process).await => {
                 Ok(status(StatusCode::CONFLICT))
             }
-            "attach" => Arc::clone(&self).attach(process, body),
+            "attach" => Arc::clone(&self).attach(process, bound.map(str::to_owned), body),
             "accept" => self.accept(process, body).await,
             "heartbeat" => {
                 let heartbeat =
@@ -194,10 +227,35 @@ impl StoreServer {
         }
     }
 
-    async fn engine(&self, from: Body) -> io::Result<Response<Body>> {
+    async fn engine(&self, bound: Option<&str>, from: Body) -> io::Result<Response<Body>> {
+        if let Some(namespace) = bound {
+            return self.tunnel(self.confined_engine(namespace)?, from, Ok);
+        }
         let mut requests = RemoteRequests::default();
         let engine = SocketPath::of_folder(&self.folder).connect().await?;
         self.tunnel(engine, from, move |piece| requests.admit(&piece))
+    }
+
+    fn confined_engine(&self, namespace: &str) -> io::Result<UnixStream> {
+        let (near, far) = UnixStream::pair()?;
+        let new = || {
+            let engine = Confined::new(Arc::clone(&self.catalog), &BLOCKS, namespace);
+            Server::new(Arc::new(engine), Arc::clone(&self.world))
+        };
+        let mut servers = self.confined.lock().unwrap_or_else(PoisonError::into_inner);
+        servers.entry(namespace.to_owned()).or_insert_with(new).serve(far);
+        Ok(near)
+    }
+
+    async fn guest(&self, target: &str, request: Request<Incoming>) -> io::Result<Response<Body>> {
+        let target = target.split_once('/').filter(|(process, _)| streams::is_process(process));
+        let (process, namespace) = target.ok_or(io::ErrorKind::NotFound)?;
+        let mut connection = guests::introduce(&self.sockets.http_of(process)?, namespace).await?;
+        let (near, mut far) = UnixStream::pair()?;
+        let carrying =
+            async move { drop(tokio::io::copy_bidirectional(&mut far, &mut connection).await) };
+        drop(self.world.spawn("calls of a guest", Box::pin(carrying)));
+        self.tunnel(near, body::streamed(request.into_body()), Ok)
     }
 
     async fn process(&self, process: &str, from: Body) -> io::Result<Response<Body>> {
@@ -232,7 +290,12 @@ impl StoreServer {
     }
 
     /// Opens local proxy sockets for the remote `process`.
-    fn attach(self: Arc<Self>, process: &str, from: Body) -> io::Result<Response<Body>> {
+    fn attach(
+        self: Arc<Self>,
+        process: &str,
+        bound: Option<String>,
+        from: Body,
+    ) -> io::Result<Response<Body>> {
         let sockets = PeerSockets::new(&self.folder, process.to_owned());
         let mut attached = self.attached();
         if attached.len() >= ATTACHED_MAX && !attached.contains_key(process) {
@@ -252,8 +315,11 @@ impl StoreServer {
         let attending = async move {
             let pass =
                 streams::forward_heartbeats(heartbeats, process.clone(), || Some(outgoing.clone()));
-            let on_heartbeat =
-                |other: &str, heartbeat: &[u8]| drop(server.forward_heartbeat(other, heartbeat));
+            let on_heartbeat = |other: &str, heartbeat: &[u8]| {
+                if bound.as_ref().is_none_or(|namespace| process_name::is_of(other, namespace)) {
+                    drop(server.forward_heartbeat(other, heartbeat));
+                }
+            };
             // A process that probed just before this attachment deletes its sockets as those of a dead process. Ending the
             // attachment makes the remote process attach again, which reopens them.
             let deleted = async {
@@ -309,7 +375,9 @@ async fn pass_on(
 ) -> io::Result<Response<Body>> {
     let (address, path) = target.split_once('/').unwrap_or_default();
     let is_member = node.node_status().members.iter().any(|member| member.address == address);
-    if !is_member || !matches!(path.split_once('/'), Some(("processes" | "heartbeat", _))) {
+    if !is_member
+        || !matches!(path.split_once('/'), Some(("processes" | "guests" | "heartbeat", _)))
+    {
         return Err(io::ErrorKind::NotFound.into());
     }
     let (head, body) = request.into_parts();

@@ -1,6 +1,6 @@
 // The review of the architecture, the store, the processes, and the audit trail.
 import { insight, route, usePoll } from "../api";
-import { appOf, type Instance, isUp } from "../messages";
+import { appOf, type Instance, isUp, type NamespaceStatus } from "../messages";
 import {
   AppLink,
   Badge,
@@ -149,6 +149,38 @@ function Store() {
   );
 }
 
+function Namespace() {
+  const status = usePoll<NamespaceStatus>(route("-", ["namespace"]));
+  return (
+    <Card title="Namespace">
+      <Loaded from={status}>
+        {(it) => (
+          <>
+            <Facts
+              facts={[
+                ["Name", `${it.name} (${it.state})`],
+                ["Size", it.measuredAt ? bytes(it.bytes) : NONE],
+                ["Quota", bytes(it.maxBytes)],
+                ["Commits per second", it.maxCommitsPerSecond == null ? NONE : count(it.maxCommitsPerSecond)],
+              ]}
+            />
+            <Table
+              rows={it.datasets}
+              empty="Its data has not been measured yet."
+              columns={[
+                ["Kind", (dataset) => dataset.kind],
+                ["Name", (dataset) => dataset.name || NONE],
+                ["App", (dataset) => dataset.app || NONE, "wide-only"],
+                ["Size", (dataset) => bytes(dataset.bytes), "number"],
+              ]}
+            />
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
 function Audit({ after }: { after?: string }) {
   const page = usePoll<AuditPage>(route("-", ["console", "audit"], { before: after }));
   return (
@@ -198,6 +230,7 @@ export function System({ at }: { at: Parameters }) {
     >
       <Findings />
       <Store />
+      <Namespace />
       <Card title="Processes">
         <Loaded from={registry}>{(it) => <Instances instances={it.instances} />}</Loaded>
       </Card>

@@ -382,7 +382,10 @@ impl Reconciler {
             let component = desired.components.of::<PubsubComponent>().get(&*key.0);
             let same = self.serving.get(&key).is_some_and(|served| {
                 *served.subscription == **subscription
-                    && component.is_some_and(|now| is_same(&served.component, now))
+                    && component.is_some_and(|now| {
+                        is_same(&served.component, now)
+                            && now.can_subscribe(&self.shared.target.app_id, &key.1)
+                    })
             });
             if !same && !component.is_some_and(|new| self.awaits_handover(&key, new)) {
                 opening.push((key, subscription, component));
@@ -606,9 +609,11 @@ fn check(
         return Err(Problem::new("TOPIC_PATTERN", Kind::Invalid, reason));
     }
     let app_id = &target.app_id;
-    if !component.scopes.can_subscribe(app_id, topic) {
-        let message =
-            format!("the app {app_id} may not subscribe to the topic {topic} of {pubsub}");
+    if !component.can_subscribe(app_id, topic) {
+        let message = format!(
+            "the app {app_id} may not subscribe to the topic {topic} of {pubsub}{}",
+            component.protected_by(topic)
+        );
         let problem = Problem::new("PUBSUB_FORBIDDEN", Kind::Forbidden, message);
         return Err(problem
             .advise("see subscriptionScopes, allowedTopics and protectedTopics of the component"));

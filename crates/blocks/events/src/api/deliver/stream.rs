@@ -26,7 +26,7 @@ use super::{
     subscription::{Key, Kind, Subscription, change_grace, in_flight, is_alike, is_same},
 };
 use crate::{Consumer, SubscribeError, api::PubsubComponent};
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{AppName, Deadline, World, within};
 use outrigger_server::Components;
 use std::{
     collections::BTreeMap,
@@ -133,7 +133,7 @@ impl StreamingSubscriptions {
         if opening.topic.is_empty() {
             return Err(StreamRefused::NoTopic);
         }
-        if !component.scopes.can_subscribe(&target.app_id, &opening.topic) {
+        if !component.can_subscribe(&target.app_id, &opening.topic) {
             let (app, pubsub) = (Arc::clone(&target.app_id), Arc::clone(&component.name));
             return Err(StreamRefused::Forbidden { app, pubsub, topic: opening.topic });
         }
@@ -230,7 +230,12 @@ impl StreamingSubscriptions {
     pub(crate) fn follow(&self, now: &Components) {
         for topic in self.open().topics.values() {
             let old = Arc::clone(&topic.component.borrow());
-            match now.of::<PubsubComponent>().get(&*old.name) {
+            let app_id = AppName::from_storage_name(&old.app).id();
+            match now
+                .of::<PubsubComponent>()
+                .get(&*old.name)
+                .filter(|new| new.can_subscribe(app_id, &topic.subscription.topic))
+            {
                 Some(new) if is_same(&old, new) => {}
                 Some(new) if is_alike(&old, new) => {
                     drop(topic.component.send_replace(Arc::clone(new)))

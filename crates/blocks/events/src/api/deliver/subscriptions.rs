@@ -230,6 +230,12 @@ impl Subscriptions {
         self.shared.streams.follow(components);
     }
 
+    /// Starts and ends subscriptions after a change of what the app may subscribe to.
+    pub(crate) fn check_again(&self, components: &Components) {
+        self.update_streams(components);
+        self.change(|_| ());
+    }
+
     /// Whether streams are ended because the runtime stops.
     pub(crate) fn is_stopping(&self) -> bool {
         self.shared.streams.is_closed()

@@ -2,13 +2,19 @@
 
 mod retention;
 
-use super::{PUBSUB_CAPABILITIES, PubsubComponent, leftovers};
-use crate::{AnyBroker, Broker, External, ExternalBroker};
+use super::{
+    PUBSUB_CAPABILITIES, PubsubComponent, leftovers,
+    protections::{STORE_PROTECTIONS, StoresProtections},
+};
+use crate::{AnyBroker, Broker, External, ExternalBroker, external::prefixed::PrefixedTopics};
 use outrigger_command::failure::Failure;
 use outrigger_resources::{
     Component, ComponentBlock, Direction, Issue, NamedValue, Settings, ValueSource, spellings,
 };
-use outrigger_server::factory::{Assembly, Backend, Factory, Spec, owned};
+use outrigger_server::{
+    factory::{Assembly, Backend, Factory, Spec, owned},
+    placement::Isolation,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -53,12 +59,7 @@ impl Factory for PubsubFactory {
     }
 
     fn build(&self, assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<Vec<String>, Failure> {
-        let Spec { component, name, backend, ref settings, .. } = *spec;
-        if component.metadata.iter().any(|entry| has_placeholder(entry, "{namespace}")) {
-            assembly.notices.push(format!(
-                "{name} has {{namespace}} in its metadata. Unlike in Dapr, its topics are still shared by all namespaces"
-            ));
-        }
+        let Spec { name, backend, ref settings, .. } = *spec;
         let in_flight = settings.integer("maxInFlight", 1..=10_000)?;
         let in_flight = in_flight.and_then(|count| u32::try_from(count).ok());
         let window = settings.text(DEDUPLICATION_WINDOW).map(|text| {
@@ -72,11 +73,12 @@ impl Factory for PubsubFactory {
         let group = settings.text("consumerID").unwrap_or(assembly.app_id);
         let mut streams = BTreeSet::new();
         let (in_flight, broker) = if backend == Backend::External {
-            let opened: Arc<dyn ExternalBroker> = spec.connect()?;
+            let opened = connect(assembly, spec)?;
             let has_default = in_flight.is_none() && opened.default_in_flight().is_some();
             let named = if has_default { None } else { opened.in_flight(in_flight) };
             (named, external_broker(assembly, spec, opened, group)?)
         } else {
+            note_sharing(assembly, spec)?;
             streams.extend(retention::topics(settings, "streams"));
             (in_flight, retention::embedded_broker(assembly, spec, group)?.into())
         };
@@ -97,6 +99,42 @@ impl Factory for PubsubFactory {
         leftovers::add_adoption(assembly, spec)?;
         Ok(owned(PUBSUB_CAPABILITIES))
     }
+}
+
+/// As in Dapr, `{namespace}` in any entry asks for topics of the namespace's own.
+fn names_namespace(spec: &Spec<'_>) -> bool {
+    spec.component.metadata.iter().any(|entry| has_placeholder(entry, "{namespace}"))
+}
+
+fn connect(
+    assembly: &mut Assembly<'_>,
+    spec: &Spec<'_>,
+) -> Result<Arc<dyn ExternalBroker>, Failure> {
+    let broker = spec.connect()?;
+    if !assembly.is_namespace_scoped(spec, "topics", names_namespace(spec))? {
+        return Ok(broker);
+    }
+    Ok(Arc::new(PrefixedTopics { broker, prefix: assembly.namespace.to_owned() }))
+}
+
+/// Reads what an embedded broker is to keep from other apps, and says where it does not.
+fn note_sharing(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<(), Failure> {
+    let name = spec.name;
+    let is_shared = assembly.isolation() == Isolation::Shared;
+    if is_shared && names_namespace(spec) {
+        assembly.notices.push(format!("{name} has {{namespace}} in its metadata, but its topics are shared by all namespaces until `outrigger namespace create`"));
+    }
+    match spec.settings.switch(STORE_PROTECTIONS)? {
+        Some(stores) => assembly.built.insert(name.to_owned(), Arc::new(StoresProtections(stores))),
+        None if is_shared
+            && spec.backend == Backend::Engine
+            && spec.settings.text("protectedTopics").is_some() =>
+        {
+            assembly.notices.push(format!("the protectedTopics of {name} bind only the apps that have this file. With {STORE_PROTECTIONS}: true they bind all apps"));
+        }
+        None => {}
+    }
+    Ok(())
 }
 
 fn external_broker(

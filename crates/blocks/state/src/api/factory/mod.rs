@@ -13,7 +13,7 @@ pub use cached::is_cache;
 pub use encryption::is_key_setting;
 pub(crate) use outbox::OutboxCipher;
 
-use super::{STATE_CAPABILITIES, StateComponent};
+use super::{STATE_CAPABILITIES, StateComponent, scope::NamespacedScopes};
 use crate::{AnyStore, Encryption, KeyPrefix, Store};
 use actor_store::StoreFacts;
 use outrigger_command::failure::{Exit, Failure};
@@ -125,6 +125,9 @@ impl<T: StoreType> Factory for StoreFactory<T> {
         };
         let prefix = key_prefix(assembly, name, settings, backend)?;
         let start = prefix.start(assembly.app_id, assembly.namespace, name);
+        if backend == Backend::External && !facts.is_spread {
+            keep_actors_apart(assembly, spec, &prefix)?;
+        }
         let mut state = StateComponent {
             name: name.into(),
             store: T::open(assembly, spec, start, &encryption)?,
@@ -155,6 +158,21 @@ impl<T: StoreType> Factory for StoreFactory<T> {
             verify(assembly, spec).await
         })
     }
+}
+
+/// Applies `keyPrefix: namespace` to the actors in an external store, which have a prefix of their own.
+fn keep_actors_apart(
+    assembly: &mut Assembly<'_>,
+    spec: &Spec<'_>,
+    prefix: &KeyPrefix,
+) -> Result<(), Failure> {
+    let has_actors = actor_store::name(assembly.declared) == spec.name;
+    let is_asked_for = has_actors && *prefix == KeyPrefix::Namespace;
+    if assembly.is_namespace_scoped(spec, "actors", is_asked_for)? {
+        let start = KeyPrefix::Namespace.start(assembly.app_id, assembly.namespace, spec.name);
+        assembly.built.insert(spec.name.to_owned(), Arc::new(NamespacedScopes(start)));
+    }
+    Ok(())
 }
 
 /// Apart from the generic factory, so that it is compiled once.

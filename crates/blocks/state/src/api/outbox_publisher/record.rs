@@ -8,7 +8,7 @@ use super::{Shared, shards::list_without, task::PAGE};
 use crate::{Change, Delete, ExternalStore, GetError, Set, StoredKey};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_events::NewMessage;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Wall, namespace_or_default};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +85,7 @@ impl Shared {
 
 /// The part of a key that names the namespace and the component.
 pub(super) fn scope(namespace: &str, component: &str) -> String {
-    format!("||{}||{component}", if namespace.is_empty() { "default" } else { namespace })
+    format!("||{}||{component}", namespace_or_default(namespace))
 }
 
 /// The time, the publisher, and the scope with the tag, from the key of a record without the app's prefix.

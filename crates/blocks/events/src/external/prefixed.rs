@@ -1,0 +1,91 @@
+//! An external broker whose topics have a namespace in front of their names.
+
+use super::{ExternalBroker, Reader};
+use crate::{NewMessage, PublishError, SubscribeError};
+use outrigger_kernel::{BoxFuture, Deadline};
+use std::{collections::BTreeMap, sync::Arc};
+
+pub(crate) struct PrefixedTopics {
+    pub(crate) broker: Arc<dyn ExternalBroker>,
+    pub(crate) prefix: String,
+}
+
+impl PrefixedTopics {
+    fn name(&self, topic: &str) -> String {
+        [&self.prefix, topic].concat()
+    }
+}
+
+#[deny(clippy::missing_trait_methods, reason = "a default would hide what the broker says")]
+impl ExternalBroker for PrefixedTopics {
+    fn publish<'a>(
+        &'a self,
+        topic: &'a str,
+        messages: Vec<NewMessage>,
+        due: Deadline,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move { self.broker.publish(&self.name(topic), messages, due).await })
+    }
+
+    fn publish_stored<'a>(
+        &'a self,
+        topic: &'a str,
+        messages: Vec<NewMessage>,
+        due: Deadline,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move { self.broker.publish_stored(&self.name(topic), messages, due).await })
+    }
+
+    fn check<'a>(
+        &'a self,
+        topic: &'a str,
+        message: &'a NewMessage,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move { self.broker.check(&self.name(topic), message).await })
+    }
+
+    fn is_compacted<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async move { self.broker.is_compacted(&self.name(topic)).await })
+    }
+
+    fn read<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+        member: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
+        Box::pin(async move { self.broker.read(&self.name(topic), group, member).await })
+    }
+
+    fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move { self.broker.forget(&self.name(topic), group).await })
+    }
+
+    fn for_subscription(
+        &self,
+        metadata: &BTreeMap<String, String>,
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
+        let own = self.broker.for_subscription(metadata)?;
+        Ok(own.map(|broker| Arc::new(Self { broker, prefix: self.prefix.clone() }) as _))
+    }
+
+    fn is_storing_first_position(&self) -> bool {
+        self.broker.is_storing_first_position()
+    }
+
+    fn group<'a>(&'a self, group: &'a str) -> &'a str {
+        self.broker.group(group)
+    }
+
+    fn in_flight(&self, general: Option<u32>) -> Option<u32> {
+        self.broker.in_flight(general)
+    }
+
+    fn default_in_flight(&self) -> Option<u32> {
+        self.broker.default_in_flight()
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.broker.is_ordered()
+    }
+}

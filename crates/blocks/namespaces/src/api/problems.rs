@@ -1,0 +1,175 @@
+//! What `doctor` and the metrics say about namespaces.
+
+use super::{NamespaceStatus, Store};
+use crate::{
+    catalog,
+    survey::last_usage,
+    tables::{DatasetUsage, Phase},
+};
+use outrigger_command::output::size;
+use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, non_default_namespace};
+use outrigger_keyspace::StoreFault;
+use outrigger_server::{
+    Host,
+    metrics::{Declared, Sample},
+    placement::Placement,
+    problems::{Apps, ListedProblem, Severity, command_line, running_apps},
+};
+use std::sync::Arc;
+
+const WARNING_PERCENT: u64 = 80;
+/// A dataset is reported when it has grown by this much, or by half the quota, without ever shrinking.
+const GROWTH_BYTES_MAX: u64 = 1 << 30;
+
+const BYTES: Declared = Declared {
+    name: "outrigger_namespace_bytes",
+    kind: "gauge",
+    labels: &["namespace"],
+    help: "The bytes that the isolated namespace of this runtime has in the store",
+};
+const QUOTA: Declared = Declared {
+    name: "outrigger_namespace_quota_bytes",
+    kind: "gauge",
+    labels: &["namespace"],
+    help: "Its quota of bytes, if it has one",
+};
+const DATASET_BYTES: Declared = Declared {
+    name: "outrigger_namespace_dataset_bytes",
+    kind: "gauge",
+    labels: &["namespace", "kind", "name", "app"],
+    help: "The bytes of each of its largest datasets, such as an app's state or a topic",
+};
+pub(crate) static GAUGES: [Declared; 3] = [BYTES, QUOTA, DATASET_BYTES];
+
+pub(crate) async fn gauges(host: &Host) -> Result<Vec<Sample>, StoreFault> {
+    if !Placement::of(host).borrow().is_isolated() {
+        return Ok(Vec::new());
+    }
+    let NamespaceStatus { name, bytes, max_bytes, datasets, .. } =
+        NamespaceStatus::of(host).await?;
+    let sample = |gauge, labels, bytes: u64| Sample { gauge, labels, value: bytes as f64 };
+    let mut samples = vec![sample(&BYTES, vec![name.clone()], bytes)];
+    samples.extend(max_bytes.map(|quota| sample(&QUOTA, vec![name.clone()], quota)));
+    samples.extend(
+        datasets.into_iter().map(|it| {
+            sample(&DATASET_BYTES, vec![name.clone(), it.kind, it.name, it.app], it.bytes)
+        }),
+    );
+    Ok(samples)
+}
+
+/// A warning for each running app whose id also runs in another namespace of the common range.
+#[must_use]
+pub fn shared_ids(host: &Arc<Host>) -> Vec<ListedProblem> {
+    let running = running_apps(host);
+    let apps = Vec::from_iter(running.iter().map(|name| AppName::from_storage_name(name)));
+    let problem = |app: &AppName<'_>| {
+        let other = apps.iter().find(|other| other.id() == app.id() && *other != app)?.namespace();
+        let what = format!(
+            "{} runs in the namespaces {} and {other}, which share its state, locks, topics, streams and configuration, and divide its events between them",
+            app.id(),
+            app.namespace()
+        );
+        let to_create = non_default_namespace(app.namespace()).unwrap_or(other);
+        let problem = ListedProblem::new(
+            Severity::Warning,
+            "namespaces-share-data",
+            &app.storage_name(),
+            what,
+        );
+        Some(problem.cause("neither namespace was created").next(command_line(
+            "namespace create",
+            &[to_create],
+            None,
+        )))
+    };
+    apps.iter().filter_map(problem).collect()
+}
+
+pub(crate) async fn all(host: &Arc<Host>, apps: &Apps) -> Result<Vec<ListedProblem>, StoreFault> {
+    let mut problems = shared_ids(host);
+    problems.retain(|it| apps.contains(&it.app));
+    problems.extend(of_usage(&NamespaceStatus::of(host).await?));
+    if host.name().is_in(DEFAULT_NAMESPACE) {
+        problems.extend(of_catalog(host).await?);
+    }
+    Ok(problems)
+}
+
+/// The problems of all created namespaces, for the operator of the store.
+async fn of_catalog(host: &Arc<Host>) -> Result<Vec<ListedProblem>, StoreFault> {
+    let Some(Store(store)) = host.part().get() else { return Ok(Vec::new()) };
+    let in_common_range = running_apps(host);
+    let mut problems = Vec::new();
+    for (name, namespace) in catalog::all(store).await? {
+        if namespace.phase() == Phase::Creating || namespace.originals.is_some() {
+            let what = format!("the creation of the namespace {name} has not ended");
+            problems.push(
+                ListedProblem::new(Severity::Warning, "namespace-unfinished", "", what)
+                    .next(command_line("namespace create", &[&name], None)),
+            );
+        }
+        if namespace.phase() != Phase::Isolated {
+            continue;
+        }
+        for app in in_common_range.iter().filter(|app| AppName::from_storage_name(app).is_in(&name))
+        {
+            let what = format!(
+                "{app} runs outside the isolated namespace {name}, and does not see its data"
+            );
+            problems.push(
+                ListedProblem::new(Severity::Error, "namespace-ignored", "", what)
+                    .cause("its runtime is of an earlier release"),
+            );
+        }
+        let usage = last_usage(store, namespace.range).await?;
+        problems.extend(of_usage(&NamespaceStatus::new(&name, namespace, usage)));
+    }
+    Ok(problems)
+}
+
+fn of_usage(status: &NamespaceStatus) -> Vec<ListedProblem> {
+    let NamespaceStatus { name, bytes, max_bytes, datasets, .. } = status;
+    let mut problems = Vec::new();
+    if let Some(quota) = *max_bytes
+        && *bytes >= quota / 100 * WARNING_PERCENT
+    {
+        let severity = if *bytes >= quota { Severity::Error } else { Severity::Warning };
+        let what = format!(
+            "the namespace {name} stores {}, and takes no new data from {} on",
+            size(*bytes),
+            size(quota)
+        );
+        problems.push(ListedProblem::new(severity, "namespace-quota", "", what));
+    }
+    let growth_max = max_bytes.map_or(GROWTH_BYTES_MAX, |quota| GROWTH_BYTES_MAX.min(quota / 2));
+    for dataset in datasets
+        .iter()
+        .filter(|it| it.permanent_bytes.saturating_sub(it.grown_from_bytes) >= growth_max)
+    {
+        let what = format!(
+            "{}/{} has grown to {} in the namespace {name}, and no retention has removed any of it",
+            dataset.kind,
+            dataset.name,
+            size(dataset.bytes)
+        );
+        problems.push(
+            ListedProblem::new(Severity::Warning, "no-retention", "", what)
+                .cause(why_it_grows(dataset)),
+        );
+    }
+    let next = |problem: ListedProblem| problem.next(command_line("namespace show", &[name], None));
+    problems.into_iter().map(next).collect()
+}
+
+fn why_it_grows(dataset: &DatasetUsage) -> &'static str {
+    match &*dataset.kind {
+        "topic" => {
+            "a topic keeps its streams, its dead letters, and all that one of its consumer groups has not handled"
+        }
+        "workflows" => {
+            "workflows and sagas that have ended stay until they are purged, unless a stateRetentionPolicy is set"
+        }
+        _ => "its rows have no time to live",
+    }
+}

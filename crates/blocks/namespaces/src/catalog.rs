@@ -1,0 +1,327 @@
+//! The list of namespaces, and its changes. Every function takes the whole store.
+
+use crate::{
+    NamespaceError, process_name,
+    tables::{
+        self, COMMON, Grant, Granted, LAST_RANGE, NAMESPACES, Namespace, Originals, Phase, USAGE,
+        prefix_of,
+    },
+};
+use outrigger_kernel::{DEFAULT_NAMESPACE, Deadline};
+use outrigger_keyspace::{
+    Direction, KeyRange, Level, Space, StoreFault, TransactError, Tx, Watch, Write,
+};
+use outrigger_work::Scan;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+pub(crate) const NAME_BYTES_MAX: usize = 63;
+pub(crate) const NAMESPACES_MAX: usize = 20_000;
+pub(crate) const GRANTS_MAX: usize = 2_000;
+const COMMIT_WITHIN: Duration = Duration::from_secs(30);
+
+/// Namespaces by name.
+pub type Catalog = BTreeMap<String, Namespace>;
+
+/// The namespace `name`, whether or not it was created.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn get(store: &Space, name: &str) -> Result<Namespace, StoreFault> {
+    tables::read(store, &NAMESPACES, (name.to_owned(),)).await
+}
+
+/// Tells when the namespace `name` changes.
+#[must_use]
+pub fn watch(store: &Space, name: &str) -> Watch {
+    store.watch(NAMESPACES.range(&(name.to_owned(),)))
+}
+
+/// All namespaces that have a row.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn all(store: &Space) -> Result<Catalog, StoreFault> {
+    let snapshot = store.snapshot(Level::Linearizable).await?;
+    let rows = Scan::new(&*snapshot, &NAMESPACES, NAMESPACES.range(&())).rows().await?;
+    Ok(rows.into_iter().map(|row| (row.key.0, row.value)).collect())
+}
+
+/// The common range and that of each isolated namespace, for work that concerns all apps of a store.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn spaces(store: &Space) -> Result<Vec<Space>, StoreFault> {
+    let ranges = BTreeSet::from_iter(all(store).await?.values().map(|it| it.range).chain([COMMON]));
+    Ok(ranges.into_iter().map(|range| store.under(prefix_of(range))).collect())
+}
+
+impl Namespace {
+    /// The range in which the apps of this namespace, which is called `name`, have their data.
+    ///
+    /// # Errors
+    /// If it is deleted or being created.
+    pub fn usable_range(&self, name: &str) -> Result<u32, NamespaceError> {
+        match self.phase() {
+            Phase::Shared | Phase::Isolated => Ok(self.range),
+            Phase::Creating => Err(NamespaceError::Creating(name.to_owned())),
+            Phase::Deleted => Err(NamespaceError::Deleted(name.to_owned())),
+        }
+    }
+
+    /// The range that it has to itself.
+    ///
+    /// # Errors
+    /// If it is not isolated.
+    pub fn own_range(&self, name: &str) -> Result<u32, NamespaceError> {
+        match self.usable_range(name)? {
+            COMMON => Err(NamespaceError::NotCreated(name.to_owned())),
+            range => Ok(range),
+        }
+    }
+}
+
+fn check_name(name: &str) -> Result<(), NamespaceError> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_plain && (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Ok(());
+    }
+    Err(NamespaceError::Name(name.chars().take(2 * NAME_BYTES_MAX).collect()))
+}
+
+pub(crate) fn check_new_name(name: &str) -> Result<(), NamespaceError> {
+    if name == DEFAULT_NAMESPACE { Err(NamespaceError::Default) } else { check_name(name) }
+}
+
+/// Changes the isolated namespace `name`.
+///
+/// # Errors
+/// If there is none, or the store fails.
+pub async fn update(
+    store: &Space,
+    name: &str,
+    update: impl Fn(&mut Namespace),
+) -> Result<(), NamespaceError> {
+    change(store, |draft| {
+        draft.row(name).own_range(name)?;
+        update(draft.row(name));
+        Ok(())
+    })
+    .await
+}
+
+/// Makes `grants`, or with `is_granted` false takes them back.
+///
+/// # Errors
+/// If no border lies between the namespaces of a grant, or the store fails.
+pub async fn set_grants(
+    store: &Space,
+    grants: &[Grant],
+    is_granted: bool,
+) -> Result<(), NamespaceError> {
+    change(store, |draft| grants.iter().try_for_each(|grant| draft.set_grant(grant, is_granted)))
+        .await
+}
+
+/// Deletes the isolated namespace `name` with its data and its grants.
+///
+/// # Errors
+/// If there is none, or the store fails.
+pub async fn delete(store: &Space, name: &str) -> Result<(), NamespaceError> {
+    change(store, |draft| {
+        let row = draft.row(name);
+        row.own_range(name)?;
+        *row = Namespace { is_deleted: true, was_in_use: row.was_in_use, ..Namespace::default() };
+        for other in draft.catalog.values_mut() {
+            other.grants.retain(|grant| grant.from != name && grant.to != name);
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Drops what an unfinished creation of `name` has copied.
+///
+/// # Errors
+/// If the creation has ended meanwhile, or the store fails.
+pub async fn cancel_creation(store: &Space, name: &str) -> Result<(), NamespaceError> {
+    change(store, |draft| {
+        draft
+            .row(name)
+            .next_range
+            .take()
+            .map(drop)
+            .ok_or_else(|| NamespaceError::Superseded(name.to_owned()))
+    })
+    .await
+}
+
+/// Gives `name`, whose range is `current`, a new range to fill. One that an earlier command was filling is dropped.
+pub(crate) async fn begin_range(
+    store: &Space,
+    name: &str,
+    current: u32,
+) -> Result<u32, NamespaceError> {
+    check_new_name(name)?;
+    let hash = process_name::hash(name);
+    change(store, |draft| {
+        if let Some(other) =
+            draft.catalog.keys().find(|it| *it != name && process_name::hash(it) == hash)
+        {
+            return Err(NamespaceError::SameHash(other.clone()));
+        }
+        if draft.row(name).range != current {
+            return Err(NamespaceError::Superseded(name.to_owned()));
+        }
+        draft.last_range += 1;
+        draft.row(name).next_range = Some(draft.last_range);
+        Ok(draft.last_range)
+    })
+    .await
+}
+
+/// What a range has been filled with.
+pub(crate) struct Filled {
+    pub(crate) was_in_use: bool,
+    pub(crate) originals: Option<Originals>,
+}
+
+/// Makes `range` that of `name` if it was `filled`, and else drops it.
+pub(crate) async fn end_range(
+    store: &Space,
+    name: &str,
+    range: u32,
+    filled: Option<&Filled>,
+) -> Result<(), NamespaceError> {
+    change(store, |draft| {
+        let row = draft.row(name);
+        if row.next_range.take() != Some(range) {
+            return Err(NamespaceError::Superseded(name.to_owned()));
+        }
+        if let Some(filled) = filled {
+            row.range = range;
+            row.is_deleted = false;
+            row.was_in_use |= filled.was_in_use;
+            row.originals = filled.originals.clone().or(row.originals.take());
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Deletes what was written to dropped ranges in the moment before every node had heard of their end.
+pub(crate) async fn sweep(store: &Space) -> Result<(), NamespaceError> {
+    change(store, |_| Ok(())).await
+}
+
+/// The catalog during a change.
+#[derive(Clone)]
+struct Draft {
+    catalog: Catalog,
+    last_range: u32,
+}
+
+async fn change<T>(
+    store: &Space,
+    change: impl Fn(&mut Draft) -> Result<T, NamespaceError>,
+) -> Result<T, NamespaceError> {
+    let body = async |tx: Tx| {
+        let before = Draft::read(&tx).await?;
+        let mut draft = before.clone();
+        let result = change(&mut draft).map_err(TransactError::Refused)?;
+        draft.write(&before, &tx).map_err(TransactError::Refused)?;
+        Ok(result)
+    };
+    let done = store.transact(Deadline::after(&**store.world(), COMMIT_WITHIN), body).await;
+    Ok(done.map_err(TransactError::into_error)?.0)
+}
+
+impl Draft {
+    async fn read(tx: &Tx) -> Result<Self, TransactError<NamespaceError>> {
+        let last_range = tx.get(&LAST_RANGE, &()).await?.map_or(COMMON, |(last, _)| last);
+        let mut catalog = Catalog::new();
+        let mut rest = NAMESPACES.range(&());
+        loop {
+            let page = tx.scan(&rest, NAMESPACES_MAX, Direction::Forward).await?;
+            for entry in page.entries {
+                rest = rest.after(&entry.key);
+                catalog.insert(
+                    NAMESPACES.decode_key(&entry.key)?.0,
+                    NAMESPACES.decode(entry.value.bytes)?,
+                );
+            }
+            if !page.more {
+                return Ok(Self { catalog, last_range });
+            }
+        }
+    }
+
+    fn row(&mut self, name: &str) -> &mut Namespace {
+        self.catalog.entry(name.to_owned()).or_default()
+    }
+
+    fn set_grant(&mut self, grant: &Grant, is_granted: bool) -> Result<(), NamespaceError> {
+        let Grant { from, to, .. } = grant;
+        let from_range = self.row(from).usable_range(from)?;
+        if from_range == self.row(to).usable_range(to)? {
+            return Err(NamespaceError::NoBorder(from.clone(), to.clone()));
+        }
+        let grant = Grant { from_range, ..grant.clone() };
+        for side in [from, to] {
+            check_name(side)?;
+            // All of the common range shares a topic, so a misspelt name would expose its events.
+            if matches!(grant.granted, Some(Granted::Topic(_))) && side != DEFAULT_NAMESPACE {
+                self.row(side).own_range(side)?;
+            }
+            let grants = &mut self.row(side).grants;
+            match (grants.contains(&grant), is_granted) {
+                (false, true) => grants.push(grant.clone()),
+                (true, false) => grants.retain(|it| *it != grant),
+                (false, false) => return Err(NamespaceError::NoGrant),
+                (true, true) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&self, before: &Self, tx: &Tx) -> Result<(), NamespaceError> {
+        // A full store is when quotas are set and namespaces deleted.
+        tx.making_room();
+        tx.put(&LAST_RANGE, &(), &self.last_range, None);
+        for (name, row) in &self.catalog {
+            if self.catalog.len() > NAMESPACES_MAX || row.grants.len() > GRANTS_MAX {
+                return Err(NamespaceError::TooMany);
+            }
+            let mut row = row.clone();
+            for grant in &mut row.grants {
+                grant.from_range = self.catalog.get(&grant.from).map_or(COMMON, |it| it.range);
+            }
+            if row == Namespace::default() {
+                tx.delete(&NAMESPACES, &(name.clone(),));
+            } else if before.catalog.get(name) != Some(&row) {
+                tx.put(&NAMESPACES, &(name.clone(),), &row, None);
+            }
+        }
+        self.clear_unused_ranges(tx);
+        Ok(())
+    }
+
+    fn clear_unused_ranges(&self, tx: &Tx) {
+        let used =
+            self.catalog.values().flat_map(|row| row.next_range.into_iter().chain([row.range]));
+        let mut first_unused = COMMON + 1;
+        for range in BTreeSet::from_iter(used.chain([self.last_range + 1])) {
+            if first_unused < range {
+                tx.write(Write::DeleteRange {
+                    range: KeyRange::new(prefix_of(first_unused), prefix_of(range)),
+                });
+                tx.write(Write::DeleteRange {
+                    range: KeyRange::new(USAGE.key(&(first_unused,)), USAGE.key(&(range,))),
+                });
+            }
+            first_unused = range + 1;
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Why a namespace cannot be changed or used.
+
+use crate::catalog::{GRANTS_MAX, NAME_BYTES_MAX, NAMESPACES_MAX};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_keyspace::StoreFault;
+
+/// Why a namespace cannot be changed or used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum NamespaceError {
+    #[error(
+        "{0:?} cannot be the name of a namespace: use up to {NAME_BYTES_MAX} letters, digits, '-' and '_'"
+    )]
+    Name(String),
+    #[error(
+        "the namespace default cannot be isolated: it has the store's own data and the apps that name no namespace"
+    )]
+    Default,
+    #[error("the name has the same hash as {0}; choose another")]
+    SameHash(String),
+    #[error(
+        "a store has at most {NAMESPACES_MAX} namespaces, each with at most {GRANTS_MAX} grants"
+    )]
+    TooMany,
+    #[error("the namespace {0} was never created")]
+    NotCreated(String),
+    #[error("the namespace {0} was deleted")]
+    Deleted(String),
+    #[error("the namespace {0} is being created")]
+    Creating(String),
+    #[error("the data of the namespace {0} has moved, so this runtime has to start again")]
+    Moved(String),
+    #[error(
+        "the namespace {0} is isolated, so its apps cannot share a runtime with those of other namespaces"
+    )]
+    Mixed(String),
+    #[error("the token of this host is bound to the namespace {0}")]
+    Bound(String),
+    #[error(
+        "no border lies between {0} and {1}: a grant needs two namespaces, of which at least one was created"
+    )]
+    NoBorder(String, String),
+    #[error("there is no such grant")]
+    NoGrant,
+    #[error("another command has changed the namespace {0} meanwhile")]
+    Superseded(String),
+    #[error("{0} was written while it was being copied, so nothing has moved")]
+    InUse(String),
+    #[error("other namespaces may use some of the data too, so nothing has moved")]
+    Undecided,
+    #[error("{0:?} matches no dataset that several namespaces may use")]
+    UnusedPattern(String),
+    #[error("{0} is replicated between sites, and cannot be moved or copied")]
+    Fixed(String),
+    #[error("these share the payloads of claim checks, so they all move or all stay: {0}")]
+    PayloadsSplit(String),
+    #[error(transparent)]
+    Store(StoreFault),
+}
+
+impl<T: Into<StoreFault>> From<T> for NamespaceError {
+    fn from(fault: T) -> Self {
+        Self::Store(fault.into())
+    }
+}
+
+impl NamespaceError {
+    fn remedy(&self) -> Option<String> {
+        Some(match self {
+            Self::NotCreated(name) | Self::Deleted(name) => format!("`outrigger namespace create {name}` creates it"),
+            Self::Creating(name) => format!("if that was interrupted, repeat `outrigger namespace create {name}`, or cancel it with `outrigger namespace delete {name}`"),
+            Self::Mixed(_) => "use one run file for each namespace".to_owned(),
+            Self::Bound(name) => format!("run its apps with --namespace {name}"),
+            Self::InUse(_) => "stop the apps that write to it, or choose --copy or --leave for it".to_owned(),
+            Self::Undecided => "decide with --move, --copy or --leave and the name of a dataset, which may end in *; --leave '*' leaves all the rest".to_owned(),
+            Self::Fixed(_) => "choose --leave for it; the site then fills itself from the other sites".to_owned(),
+            _ => return None,
+        })
+    }
+}
+
+impl From<NamespaceError> for Failure {
+    fn from(error: NamespaceError) -> Self {
+        let (code, exit) = match error {
+            NamespaceError::Store(_) => ("OUTR-0036", Exit::Unavailable),
+            NamespaceError::NotCreated(_) | NamespaceError::NoGrant => {
+                ("OUTR-0022", Exit::NotFound)
+            }
+            _ => ("OUTR-0048", Exit::Usage),
+        };
+        error.remedy().into_iter().fold(Self::new(code, exit, error.to_string()), Self::help)
+    }
+}

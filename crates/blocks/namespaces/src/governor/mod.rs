@@ -1,0 +1,317 @@
+//! [`Governor`]: stands before the engine, where the commits of all runtimes pass.
+//!
+//! It refuses commits to ranges that no longer exist, applies quotas, and adds to a commit the copies of events whose topic is granted.
+//! So a granted event reaches the other namespace exactly when it is published, with no relay that could lag or fail.
+
+mod meter;
+mod rate;
+
+use crate::{
+    CatalogFollower,
+    follower::Known,
+    tables::{COMMON, prefix_of, split_key},
+};
+use bytes::Bytes;
+use meter::Meter;
+use outrigger_command::output;
+use outrigger_events::TopicLog;
+use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_keyspace::{
+    CommitError, CommitId, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot,
+    Space, Status, StoreFault, Transaction, Watch, Write,
+};
+use outrigger_server::{Block, Blocks};
+use rate::Pacer;
+use std::{
+    collections::{BTreeMap, HashMap},
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+/// Work in progress may pass the quota by as much again, and by at least this. Beyond that only deletes are accepted.
+const RESERVE_BYTES_MIN: u64 = 16 << 20;
+/// Keeps clients that retry at once from making refusals a flood of their own.
+const REFUSAL_DELAY: Duration = Duration::from_millis(100);
+
+/// What one range has used.
+#[derive(Debug)]
+struct Account {
+    meter: Arc<Meter>,
+    commits: Mutex<Pacer>,
+    /// For commits that make room, such as acknowledgements and renewals of leases. They must not queue behind a flood.
+    upkeep: Mutex<Pacer>,
+}
+
+/// An engine under the rules of its namespaces.
+#[derive(Debug)]
+pub struct Governor {
+    catalog: Arc<CatalogFollower>,
+    blocks: &'static Blocks,
+    intake_tables: Vec<u16>,
+    common: Arc<Meter>,
+    accounts: Mutex<HashMap<u32, Arc<Account>>>,
+}
+
+impl Governor {
+    /// Governs the engine of `store` until `stop`.
+    #[must_use]
+    pub fn new(store: Space, blocks: &'static Blocks, stop: CancellationToken) -> Arc<Self> {
+        let catalog = CatalogFollower::new(store, stop);
+        Arc::new(Self {
+            common: Meter::new(COMMON, Arc::clone(&catalog), blocks),
+            intake_tables: blocks.iter().flat_map(Block::intake_tables).collect(),
+            accounts: Mutex::default(),
+            catalog,
+            blocks,
+        })
+    }
+
+    fn engine(&self) -> &dyn KeySpace {
+        &**self.catalog.store.engine()
+    }
+
+    fn account(&self, range: u32) -> Arc<Account> {
+        let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = || {
+            let meter = Meter::new(range, Arc::clone(&self.catalog), self.blocks);
+            Arc::new(Account { meter, commits: Mutex::default(), upkeep: Mutex::default() })
+        };
+        Arc::clone(accounts.entry(range).or_insert_with(new))
+    }
+
+    /// Whether a commit to the common range may publish to a granted topic.
+    fn may_need_copies(&self, transaction: &Transaction) -> bool {
+        self.catalog.known.load().as_ref().is_none_or(|known| !known.topics.is_empty())
+            && transaction.writes.iter().any(TopicLog::is_append)
+    }
+
+    async fn admit(
+        &self,
+        known: &Known,
+        range: u32,
+        transaction: &Transaction,
+    ) -> Result<(), CommitError> {
+        let Some((name, namespace)) = known.namespace_of(range) else {
+            return Err(CommitError::Unavailable(
+                "the namespace of this runtime was deleted or restored".to_owned(),
+            ));
+        };
+        if namespace.next_range == Some(range) {
+            return Ok(());
+        }
+        let account = self.account(range);
+        let bytes = added_bytes(&transaction.writes);
+        if let Some(quota) = namespace.bytes_max
+            && bytes > 0
+        {
+            let is_full =
+                !transaction.makes_room && account.meter.bytes_against(quota).await >= quota;
+            if is_full
+                && Box::pin(self.is_intake(transaction)).await.map_err(CommitError::unreadable)?
+            {
+                return Err(over_quota(name, quota));
+            }
+            check_reserve(&account, name, quota).await?;
+        }
+        if let Some(rate) = namespace.commit_rate_max {
+            let world = self.catalog.store.world();
+            let pacer = if transaction.makes_room { &account.upkeep } else { &account.commits };
+            let wait = pacer.lock().unwrap_or_else(PoisonError::into_inner).admit(
+                bytes,
+                rate,
+                world.mono(),
+            );
+            match wait {
+                Some(Duration::ZERO) => {}
+                Some(wait) => world.sleep(wait).await,
+                None => {
+                    world.sleep(rate::WAIT_MAX).await;
+                    return Err(CommitError::Unavailable(format!(
+                        "the namespace {name} is over its quota of {rate} commits per second"
+                    )));
+                }
+            }
+        }
+        account.meter.note(bytes);
+        Ok(())
+    }
+
+    /// Whether `transaction` only begins something: it adds rows to [intake tables](Block::intake_tables), and changes none that exists.
+    async fn is_intake(&self, transaction: &Transaction) -> Result<bool, ReadError> {
+        let mut adds = false;
+        let mut keys = Vec::new();
+        for write in &transaction.writes {
+            let table = split_key(write.start()).1.first_chunk().copied().map(u16::from_be_bytes);
+            if !table.is_some_and(|it| self.intake_tables.contains(&it)) {
+                continue;
+            }
+            match write {
+                Write::DeleteRange { .. } => return Ok(false),
+                Write::Delete { .. } => {}
+                Write::Put { .. } | Write::PutStamped { .. } | Write::Add { .. } => adds = true,
+            }
+            keys.push(write.start().clone());
+        }
+        Ok(adds
+            && self
+                .engine()
+                .snapshot(Level::Linearizable)
+                .await?
+                .get_many(&keys)
+                .await?
+                .iter()
+                .all(Option::is_none))
+    }
+
+    /// The copies come last, so the stamps of the other writes stay as their sender expects them.
+    async fn add_copies(
+        &self,
+        known: &Known,
+        transaction: &mut Transaction,
+    ) -> Result<(), CommitError> {
+        let mut events = BTreeMap::<&Bytes, Vec<Bytes>>::new();
+        for write in &transaction.writes {
+            if let Write::PutStamped { prefix, value, .. } = write
+                && let Some((start, _)) = known.topics.get_key_value(prefix)
+            {
+                events.entry(start).or_default().push(value.clone());
+            }
+        }
+        for (start, events) in events {
+            let topic = &known.topics[start];
+            let copies = topic.log.copies(events)?;
+            for range in &topic.receivers {
+                if let Some((name, receiver)) = known.namespace_of(*range) {
+                    let account = self.account(*range);
+                    if let Some(quota) = receiver.bytes_max {
+                        check_reserve(&account, name, quota).await?;
+                    }
+                    account.meter.note(added_bytes(&copies));
+                }
+                let prefix = prefix_of(*range);
+                for mut copy in copies.clone() {
+                    copy.add_prefix(&prefix);
+                    transaction.writes.push(copy);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn commit_in(
+        &self,
+        range: u32,
+        mut transaction: Transaction,
+    ) -> Result<Committed, CommitError> {
+        let known = self
+            .catalog
+            .get(|it| range == COMMON || it.namespace_of(range).is_some())
+            .await
+            .map_err(CommitError::unreadable)?;
+        let mut admitted =
+            if range == COMMON { Ok(()) } else { self.admit(&known, range, &transaction).await };
+        if admitted.is_ok() && !known.topics.is_empty() {
+            admitted = Box::pin(self.add_copies(&known, &mut transaction)).await;
+        }
+        match admitted {
+            Ok(()) => self.engine().commit(transaction).await,
+            Err(refusal) => self.refuse(transaction.id, refusal).await,
+        }
+    }
+
+    /// A refusal says that nothing has changed, which is wrong for the duplicate of a commit that was accepted.
+    async fn refuse(
+        &self,
+        id: Option<CommitId>,
+        refusal: CommitError,
+    ) -> Result<Committed, CommitError> {
+        self.catalog.store.world().sleep(REFUSAL_DELAY).await;
+        if id.is_none() {
+            return Err(refusal);
+        }
+        // An engine looks for the id first. If it does not know the id, a read from the future is a conflict.
+        let question = Transaction {
+            id,
+            read_revision: u64::MAX,
+            read_keys: vec![Bytes::from_static(b"\0")],
+            ..Transaction::default()
+        };
+        match self.engine().commit(question).await {
+            Err(CommitError::Conflict) => Err(refusal),
+            answer => answer,
+        }
+    }
+}
+
+async fn check_reserve(account: &Account, name: &str, quota: u64) -> Result<(), CommitError> {
+    let limit = quota.saturating_add(quota.max(RESERVE_BYTES_MIN));
+    if account.meter.bytes_against(limit).await < limit {
+        Ok(())
+    } else {
+        Err(over_quota(name, quota))
+    }
+}
+
+fn over_quota(name: &str, quota: u64) -> CommitError {
+    CommitError::Full(format!(
+        "{}: the namespace {name} may store {}; delete data, or raise that with `outrigger namespace quota`",
+        StoreFault::OVER_QUOTA,
+        output::size(quota)
+    ))
+}
+
+fn added_bytes(writes: &[Write]) -> u64 {
+    let bytes = |write: &Write| match write {
+        Write::Put { key, value, .. } => key.len() + value.len(),
+        Write::PutStamped { prefix, suffix, value, .. } => {
+            prefix.len() + suffix.len() + value.len()
+        }
+        Write::Add { key, .. } => key.len(),
+        Write::Delete { .. } | Write::DeleteRange { .. } => 0,
+    };
+    writes.iter().map(bytes).sum::<usize>() as u64
+}
+
+impl KeySpace for Governor {
+    fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
+        self.engine().snapshot(level)
+    }
+
+    fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
+        // Only changes of the catalog span several ranges, and they begin in the common one.
+        let range = transaction.writes.first().map_or(COMMON, |first| split_key(first.start()).0);
+        if range == COMMON {
+            self.common.note(0);
+            if !self.may_need_copies(&transaction) {
+                return self.engine().commit(transaction);
+            }
+        }
+        Box::pin(self.commit_in(range, transaction))
+    }
+
+    fn watch(&self, range: KeyRange) -> Watch {
+        self.engine().watch(range)
+    }
+
+    fn now(&self) -> Wall {
+        self.engine().now()
+    }
+
+    fn knows_time(&self) -> bool {
+        self.engine().knows_time()
+    }
+
+    fn commits_after(&self, revision: u64) -> Option<Commits> {
+        self.engine().commits_after(revision)
+    }
+
+    fn status(&self) -> Status {
+        self.engine().status()
+    }
+
+    fn checkpoint<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>> {
+        self.engine().checkpoint(target)
+    }
+}

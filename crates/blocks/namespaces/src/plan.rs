@@ -1,0 +1,206 @@
+//! The plan for creating a namespace: which datasets of the common range are its own.
+//!
+//! Keys of state and topics name no namespace. They are attributed by the apps that have left a trace, and where that is not enough, by
+//! the operator.
+
+use crate::{
+    NamespaceError, catalog,
+    survey::{Extent, Rows, Survey, has_key_prefix},
+    tables::{COMMON, Phase},
+};
+use outrigger_coordination::Registry;
+use outrigger_kernel::AppName;
+use outrigger_keyspace::Space;
+use outrigger_server::{
+    Blocks,
+    ownership::{Dataset, Mobility, Owner},
+};
+use std::collections::BTreeMap;
+
+/// What becomes of a dataset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Only the new namespace has it afterwards.
+    Move,
+    /// Both sides have it.
+    Copy,
+    /// It stays in the common range.
+    Leave,
+    /// The operator has to say.
+    Undecided,
+}
+
+/// The operator's decision on the datasets that match `pattern`: a name, or the start of names and `*`.
+#[derive(Clone, Debug)]
+pub struct Choice {
+    /// See the type.
+    pub pattern: String,
+    /// The decision.
+    pub action: Action,
+}
+
+impl Choice {
+    /// How closely it matches `name`, if at all.
+    fn closeness(&self, name: &str) -> Option<usize> {
+        match self.pattern.strip_suffix('*') {
+            Some(start) => name.starts_with(start).then_some(start.len()),
+            None => (self.pattern == name).then_some(usize::MAX),
+        }
+    }
+
+    fn is_for_the_rest(&self) -> bool {
+        self.pattern == "*"
+    }
+}
+
+/// The datasets that are or may be those of a namespace.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Each with its size and what becomes of it.
+    pub datasets: BTreeMap<Dataset, (Extent, Action)>,
+    pub(crate) was_in_use: bool,
+}
+
+/// Who has used the common range.
+struct Traces<'a> {
+    namespace: &'a str,
+    own: Vec<AppName<'a>>,
+    others: Vec<AppName<'a>>,
+    /// Whether an app without a trace has certainly never run.
+    are_complete: bool,
+}
+
+impl Traces<'_> {
+    /// `None` for a dataset that is certainly another's.
+    fn action(&self, dataset: &Dataset, extent: &Extent) -> Option<Action> {
+        match (&dataset.owner, extent.mobility) {
+            (Owner::Store, _) | (_, Mobility::Statistics | Mobility::Annotation) => None,
+            (Owner::App(app), _) => {
+                AppName::from_storage_name(app).is_in(self.namespace).then_some(Action::Move)
+            }
+            (Owner::Namespace(namespace), _) => {
+                (namespace == self.namespace).then_some(Action::Move)
+            }
+            (Owner::KeyPrefix(prefix), _) => Some(self.action_by_prefix(prefix)),
+            (Owner::Anyone, _) => Some(self.action_for_any()),
+        }
+    }
+
+    fn action_by_prefix(&self, prefix: &str) -> Action {
+        let have_it = |apps: &[AppName<'_>]| apps.iter().any(|app| has_key_prefix(*app, prefix));
+        match (have_it(&self.own), have_it(&self.others)) {
+            (true, false) => Action::Move,
+            (false, true) if self.are_complete => Action::Leave,
+            (_, true) => Action::Undecided,
+            (false, false) => self.action_for_any(),
+        }
+    }
+
+    fn action_for_any(&self) -> Action {
+        match (self.own.is_empty(), self.others.is_empty()) {
+            (false, true) => Action::Move,
+            (true, _) if self.are_complete => Action::Leave,
+            _ => Action::Undecided,
+        }
+    }
+}
+
+fn is_shared(dataset: &Dataset) -> bool {
+    matches!(dataset.owner, Owner::KeyPrefix(_) | Owner::Anyone)
+}
+
+impl Plan {
+    /// The plan for creating `name` in the whole `store` now.
+    ///
+    /// # Errors
+    /// If the name is invalid, a choice matches nothing, or the store cannot be read.
+    pub async fn make(
+        store: &Space,
+        blocks: &Blocks,
+        name: &str,
+        choices: &[Choice],
+    ) -> Result<Self, NamespaceError> {
+        Self::read(store, &mut Rows::of(store, COMMON, blocks).await?, name, choices).await
+    }
+
+    pub(crate) async fn read(
+        store: &Space,
+        rows: &mut Rows,
+        name: &str,
+        choices: &[Choice],
+    ) -> Result<Self, NamespaceError> {
+        catalog::check_new_name(name)?;
+        let catalog = catalog::all(store).await?;
+        let has_left = |namespace: &str| {
+            catalog
+                .get(namespace)
+                .is_some_and(|it| matches!(it.phase(), Phase::Isolated | Phase::Deleted))
+        };
+        let survey = Survey::read(rows).await?;
+        let apps = survey.apps().into_iter().filter(|app| !has_left(app.namespace()));
+        let (own, others) = apps.partition(|app| app.is_in(name));
+        let are_complete = has_left(name) || Registry::knows_all_apps(&*rows.snapshot).await?;
+        let traces = Traces { namespace: name, own, others, are_complete };
+        let mut plan =
+            Self { was_in_use: !are_complete || !traces.own.is_empty(), ..Self::default() };
+        for (dataset, extent) in &survey.0 {
+            if let Some(action) = traces.action(dataset, extent) {
+                plan.datasets.insert(dataset.clone(), (extent.clone(), action));
+            }
+        }
+        plan.apply(choices)?;
+        // A new namespace that takes nothing needs no list of what the others have.
+        if !plan.was_in_use && plan.datasets.values().all(|(_, action)| *action == Action::Leave) {
+            plan.datasets.clear();
+        }
+        Ok(plan)
+    }
+
+    /// A lone `*` decides only what is undecided. Other patterns overrule the traces too.
+    fn apply(&mut self, choices: &[Choice]) -> Result<(), NamespaceError> {
+        let mut unused = Vec::from_iter(choices.iter().filter(|it| !it.is_for_the_rest()));
+        for (dataset, (_, action)) in self.datasets.iter_mut().filter(|(it, _)| is_shared(it)) {
+            let name = dataset.to_string();
+            unused.retain(|it| it.closeness(&name).is_none());
+            let closest = choices
+                .iter()
+                .filter_map(|it| Some((it.closeness(&name)?, it)))
+                .max_by_key(|(closeness, _)| *closeness);
+            if let Some((_, choice)) = closest
+                && (*action == Action::Undecided || !choice.is_for_the_rest())
+            {
+                *action = choice.action;
+            }
+        }
+        unused.first().map_or(Ok(()), |it| Err(NamespaceError::UnusedPattern(it.pattern.clone())))
+    }
+
+    /// Checks that it can be carried out.
+    ///
+    /// # Errors
+    /// What the operator has to decide, or to decide differently.
+    pub fn check(&self) -> Result<(), NamespaceError> {
+        let mut with_payloads = BTreeMap::new();
+        for (dataset, (extent, action)) in &self.datasets {
+            match (action, extent.mobility) {
+                (Action::Undecided, _) => return Err(NamespaceError::Undecided),
+                (Action::Move | Action::Copy, Mobility::Fixed) => {
+                    return Err(NamespaceError::Fixed(dataset.to_string()));
+                }
+                (_, Mobility::WithPayloads) => {
+                    with_payloads.insert(dataset.to_string(), *action);
+                }
+                _ => {}
+            }
+        }
+        let all = |action| with_payloads.values().all(|it| *it == action);
+        if all(Action::Move) || all(Action::Leave) {
+            return Ok(());
+        }
+        Err(NamespaceError::PayloadsSplit(Vec::from_iter(with_payloads.into_keys()).join(", ")))
+    }
+
+    pub(crate) fn action(&self, dataset: &Dataset) -> Action {
+        self.datasets.get(dataset).map_or(Action::Leave, |(_, action)| *action)
+    }
+}

@@ -1,0 +1,165 @@
+//! Removes an app with all that only it uses.
+
+use crate::{
+    NamespaceError, catalog,
+    survey::{Extent, Rows, Survey, has_key_prefix},
+    tables::{COMMON, prefix_of},
+};
+use outrigger_kernel::AppName;
+use outrigger_keyspace::{CommitError, Entry, Level, Space, StoreFault, Transaction, Write};
+use outrigger_server::{
+    Blocks,
+    ownership::{Owner, Ownership},
+};
+use std::collections::BTreeMap;
+
+/// How often the deletion of a page is tried while others write its rows.
+const ATTEMPTS_MAX: usize = 10;
+/// What follows the name of an app's consumer group in those of its triggers.
+const SUBGROUP: &str = "--";
+
+/// What becomes of a row when an app is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fate {
+    /// Only that app uses it.
+    Deleted,
+    /// Another app uses it too.
+    Kept,
+}
+
+/// The removal of one app.
+#[derive(Debug)]
+pub struct Removal<'a> {
+    store: &'a Space,
+    blocks: &'a Blocks,
+    app: AppName<'a>,
+    range: u32,
+    survey: Survey,
+    /// The ids of the other apps of its range. One of another namespace may have the same.
+    other_ids: Vec<String>,
+}
+
+impl<'a> Removal<'a> {
+    /// Finds out what `app` shares with other apps of the whole `store`.
+    ///
+    /// # Errors
+    /// If its namespace cannot be used, or the store fails.
+    pub async fn prepare(
+        store: &'a Space,
+        blocks: &'a Blocks,
+        app: AppName<'a>,
+    ) -> Result<Self, NamespaceError> {
+        let catalog = catalog::all(store).await?;
+        let range_of =
+            |name: &str| catalog.get(name).map_or(Ok(COMMON), |it| it.usable_range(name));
+        let range = range_of(app.namespace())?;
+        let survey = Survey::of(store, range, blocks).await?;
+        let others = survey
+            .apps()
+            .into_iter()
+            .filter(|other| *other != app && range_of(other.namespace()) == Ok(range));
+        let other_ids = others.map(|other| other.id().to_owned()).collect();
+        Ok(Self { store, blocks, app, range, survey, other_ids })
+    }
+
+    /// The range of the app.
+    #[must_use]
+    pub fn space(&self) -> Space {
+        self.store.under(prefix_of(self.range))
+    }
+
+    /// `None` for a row that has nothing to do with the app.
+    fn fate(&self, row: &Ownership) -> Option<Fate> {
+        let is_app = |name: &String| AppName::from_storage_name(name) == self.app;
+        let is_shared = match (&row.dataset.owner, &row.group) {
+            (Owner::App(app), _) if is_app(app) => false,
+            (Owner::KeyPrefix(prefix), _) if has_key_prefix(self.app, prefix) => {
+                self.other_ids.contains(prefix)
+            }
+            (Owner::Anyone, Some(group)) if is_group_of(group, self.app.id()) => {
+                self.other_ids.iter().any(|id| is_group_of(group, id))
+            }
+            _ if row.user.as_ref().is_some_and(is_app) => false,
+            _ => {
+                let users = &self.survey.0.get(&row.dataset)?.users;
+                users.iter().any(is_app).then_some(users.len() > 1)?
+            }
+        };
+        Some(if is_shared { Fate::Kept } else { Fate::Deleted })
+    }
+
+    /// What the app uses, by name.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn list(&self) -> Result<BTreeMap<(Fate, String), Extent>, StoreFault> {
+        let mut found = BTreeMap::<_, Extent>::new();
+        let mut rows = Rows::of(self.store, self.range, self.blocks).await?;
+        while let Some(page) = rows.next_page().await? {
+            for (entry, row) in page {
+                let Some(fate) = self.fate(&row) else { continue };
+                let name = match &row.group {
+                    Some(group) => format!("group {group} of {}", row.dataset),
+                    None => row.dataset.to_string(),
+                };
+                found.entry((fate, name)).or_default().add(&entry);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Deletes what only the app uses.
+    ///
+    /// # Errors
+    /// When the store fails. The removal can be repeated then.
+    pub async fn delete(&self) -> Result<(), StoreFault> {
+        delete_rows(self.store, self.range, self.blocks, |_, row| {
+            self.fate(row) == Some(Fate::Deleted)
+        })
+        .await
+    }
+}
+
+fn is_group_of(group: &str, app_id: &str) -> bool {
+    group.strip_prefix(app_id).is_some_and(|rest| rest.is_empty() || rest.starts_with(SUBGROUP))
+}
+
+/// Deletes the rows of `range` that are `chosen`, unless they have been written since.
+pub(crate) async fn delete_rows(
+    store: &Space,
+    range: u32,
+    blocks: &Blocks,
+    chosen: impl Fn(&Entry, &Ownership) -> bool,
+) -> Result<(), StoreFault> {
+    let space = store.under(prefix_of(range));
+    let mut rows = Rows::of(store, range, blocks).await?;
+    while let Some(page) = rows.next_page().await? {
+        let entries = Vec::from_iter(
+            page.into_iter().filter(|(entry, row)| chosen(entry, row)).map(|(entry, _)| entry),
+        );
+        if !entries.is_empty() {
+            delete_unchanged(&space, &entries).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn delete_unchanged(space: &Space, entries: &[Entry]) -> Result<(), StoreFault> {
+    let keys = Vec::from_iter(entries.iter().map(|entry| entry.key.clone()));
+    for _ in 0..ATTEMPTS_MAX {
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        let mut transaction = Transaction::default();
+        for (entry, now) in entries.iter().zip(snapshot.get_many(&keys).await?) {
+            if now.is_some_and(|now| now.revision == entry.value.revision) {
+                transaction.read_keys.push(entry.key.clone());
+                transaction.writes.push(Write::Delete { key: entry.key.clone() });
+            }
+        }
+        transaction.read_revision = snapshot.revision();
+        match space.engine().commit(transaction).await {
+            Err(CommitError::Conflict | CommitError::TooOld { .. }) => {}
+            done => return Ok(done.map(drop)?),
+        }
+    }
+    Err(StoreFault::Contended)
+}

@@ -1,0 +1,168 @@
+//! Fills the range of a namespace: from the common range when it is created, or from a backup.
+//!
+//! ```text
+//!   a new range -> copy one snapshot -> one commit makes it the namespace's -> delete the originals
+//! ```
+//!
+//! Up to that commit nothing else has changed, and a command that was interrupted starts over. After it, the command goes on deleting.
+
+use crate::{
+    NamespaceError,
+    catalog::{self, Filled},
+    plan::{Action, Choice, Plan},
+    removal::delete_rows,
+    survey::{Rows, Survey, size},
+    tables::{COMMON, Originals, Phase, prefix_of},
+};
+use outrigger_keyspace::{Entry, Space, StoreFault, Write};
+use outrigger_server::{
+    Blocks,
+    ownership::{Mobility, Owner, Ownership},
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// Is told how many bytes have been copied, and of how many.
+pub type Progress<'a> = &'a mut dyn FnMut(u64, u64);
+
+/// Creates the namespace `name` in the whole `store`, with the data that a [`Plan`] gives it, or completes its creation.
+///
+/// # Errors
+/// If the plan cannot be carried out, its data is still being written, or the store fails.
+pub async fn create(
+    store: &Space,
+    blocks: &Blocks,
+    name: &str,
+    choices: &[Choice],
+    progress: Progress<'_>,
+) -> Result<(), NamespaceError> {
+    if catalog::get(store, name).await?.phase() != Phase::Isolated {
+        let range = catalog::begin_range(store, name, COMMON).await?;
+        let filled = fill_from_common(store, blocks, name, range, choices, progress).await;
+        catalog::end_range(store, name, range, filled.as_ref().ok()).await?;
+        filled?;
+    }
+    delete_originals(store, blocks, name).await
+}
+
+async fn fill_from_common(
+    store: &Space,
+    blocks: &Blocks,
+    name: &str,
+    range: u32,
+    choices: &[Choice],
+    progress: Progress<'_>,
+) -> Result<Filled, NamespaceError> {
+    let mut rows = Rows::of(store, COMMON, blocks).await?;
+    let plan = Plan::read(store, &mut rows, name, choices).await?;
+    plan.check()?;
+    let taken = plan.datasets.values().filter(|(_, action)| *action != Action::Leave);
+    let total = taken.map(|(extent, _)| extent.bytes).sum();
+    if total == 0 {
+        return Ok(Filled { was_in_use: plan.was_in_use, originals: None });
+    }
+    let is_taken = |row: &Ownership| {
+        row.mobility == Mobility::Annotation || plan.action(&row.dataset) != Action::Leave
+    };
+    let source = Rows::at(Arc::clone(&rows.snapshot), COMMON, blocks);
+    copy(source, &store.under(prefix_of(range)), is_taken, |done| progress(done, total)).await?;
+
+    let revision = rows.snapshot.revision();
+    let now = Survey::of(store, COMMON, blocks).await?;
+    let is_moved = |dataset| plan.action(dataset) == Action::Move;
+    if let Some((dataset, _)) =
+        now.0.iter().find(|(dataset, extent)| is_moved(*dataset) && extent.last_revision > revision)
+    {
+        return Err(NamespaceError::InUse(dataset.to_string()));
+    }
+    let datasets =
+        plan.datasets.keys().filter(|it| is_moved(*it)).map(ToString::to_string).collect();
+    Ok(Filled { was_in_use: plan.was_in_use, originals: Some(Originals { revision, datasets }) })
+}
+
+/// Deletes from the common range what has moved into that of `name`.
+///
+/// # Errors
+/// When the store fails.
+pub async fn delete_originals(
+    store: &Space,
+    blocks: &Blocks,
+    name: &str,
+) -> Result<(), NamespaceError> {
+    let namespace = catalog::get(store, name).await?;
+    let Some(Originals { revision, datasets }) = namespace.originals else { return Ok(()) };
+    let datasets = BTreeSet::from_iter(datasets);
+    let has_moved = |entry: &Entry, row: &Ownership| {
+        entry.value.revision <= revision && datasets.contains(&row.dataset.to_string())
+    };
+    delete_rows(store, COMMON, blocks, has_moved).await?;
+    Survey::of(store, namespace.range, blocks).await?.record(store, namespace.range).await?;
+    catalog::update(store, name, |it| it.originals = None).await
+}
+
+/// Replaces the data of `name` in the whole `store` with what it has in the whole store `backup`. Returns the datasets that are left out.
+///
+/// # Errors
+/// If the namespace was not created in both, or a store fails. Nothing has changed then.
+pub async fn restore(
+    store: &Space,
+    backup: &Space,
+    blocks: &Blocks,
+    name: &str,
+    progress: Progress<'_>,
+) -> Result<Vec<String>, NamespaceError> {
+    let saved = catalog::get(backup, name).await?;
+    let source = saved.own_range(name)?;
+    let current = catalog::get(store, name).await?;
+    if current.phase() != Phase::Deleted {
+        current.own_range(name)?;
+    }
+    let survey = Survey::of(backup, source, blocks).await?;
+    let total = survey.bytes();
+    let range = catalog::begin_range(store, name, current.range).await?;
+    let target = store.under(prefix_of(range));
+    let filling = async {
+        let is_data =
+            |row: &Ownership| row.dataset.owner != Owner::Store && row.mobility != Mobility::Fixed;
+        copy(Rows::of(backup, source, blocks).await?, &target, is_data, |done| {
+            progress(done, total)
+        })
+        .await?;
+        if current.phase() == Phase::Isolated {
+            // Revoked console tokens stay revoked, and the audit trail stays whole.
+            let is_current = |row: &Ownership| row.dataset.owner == Owner::Store;
+            copy(Rows::of(store, current.range, blocks).await?, &target, is_current, drop).await?;
+        }
+        survey.record(store, range).await?;
+        Ok::<_, StoreFault>(Filled { was_in_use: saved.was_in_use, originals: None })
+    };
+    let filled = filling.await;
+    catalog::end_range(store, name, range, filled.as_ref().ok()).await?;
+    filled?;
+    let fixed = survey.0.iter().filter(|(_, extent)| extent.mobility == Mobility::Fixed);
+    Ok(fixed.map(|(dataset, _)| dataset.to_string()).collect())
+}
+
+async fn copy(
+    mut source: Rows,
+    target: &Space,
+    is_taken: impl Fn(&Ownership) -> bool,
+    mut progress: impl FnMut(u64),
+) -> Result<(), StoreFault> {
+    let mut done = 0;
+    while let Some(page) = source.next_page().await? {
+        let mut writes = Vec::new();
+        for (entry, _) in page.into_iter().filter(|(_, row)| is_taken(row)) {
+            done += size(&entry);
+            writes.push(Write::Put {
+                key: entry.key,
+                value: entry.value.bytes,
+                expires_at: entry.value.expires_at,
+            });
+        }
+        if !writes.is_empty() {
+            target.write(writes).await?;
+            progress(done);
+        }
+    }
+    Ok(())
+}

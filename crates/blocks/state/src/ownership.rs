@@ -1,0 +1,43 @@
+//! Whose each row of [this crate's tables](crate::tables) is.
+
+use crate::{
+    KEY_SEPARATOR, StoredKey,
+    tables::{COUNTERS, ENTRIES, INVALIDATIONS, MARKS, Tail},
+};
+use outrigger_server::ownership::{Owned, Owner, Ownership, StoredRow};
+
+pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
+    let first = row.text()?;
+    if [ENTRIES.number(), COUNTERS.number()].contains(&row.table) {
+        let Tail(key) = row.part()?;
+        return Ok(of_key(first, &key));
+    }
+    if row.table == MARKS.number() {
+        return Ok(Ownership::new("semantic-locks", first.clone(), Owner::namespace_of(&first)));
+    }
+    if row.table == INVALIDATIONS.number() {
+        return Ok(Ownership::of_store());
+    }
+    Ok(Ownership::of_app("pending-writes", first))
+}
+
+fn of_key(store: String, key: &str) -> Ownership {
+    let with_prefix = match StoredKey::parse(key) {
+        StoredKey::ActorValue { app, .. } | StoredKey::ActorFence { app, .. } => {
+            return Ownership::of_app("actors", app.to_owned());
+        }
+        StoredKey::ShardMarker { .. } => {
+            return Ownership::new("shard-markers", store, Owner::Anyone);
+        }
+        StoredKey::Value { prefix, .. }
+        | StoredKey::InboxId { prefix, .. }
+        | StoredKey::EncryptionMark { prefix, .. }
+        | StoredKey::ShardGuard { prefix }
+        | StoredKey::ShardProgress { prefix } => prefix,
+        StoredKey::CounterPart { counter, .. } => counter,
+        StoredKey::Outbox { shard_prefix, .. } => shard_prefix.unwrap_or_default(),
+        StoredKey::Foreign(key) => key,
+    };
+    let (prefix, _) = with_prefix.split_once(KEY_SEPARATOR).unwrap_or_default();
+    Ownership::of_key_prefix("state", store, prefix)
+}

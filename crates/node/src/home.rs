@@ -1,0 +1,210 @@
+//! [`Home`]: the range of the store in which the apps of this process live.
+//!
+//! A process has one range for its whole life. So its brokers, traces, registry and console need not tell ranges apart. If the range of
+//! its namespace changes, the process ends.
+
+use crate::{Node, Notice};
+use outrigger_calls::{Border, Directory};
+use outrigger_kernel::{DEFAULT_NAMESPACE, Deadline, namespace_or_default, within};
+use outrigger_keyspace::{Hold, Prefixed, Space, Watch};
+use outrigger_namespaces::{
+    NamespaceError,
+    api::problems::shared_ids,
+    catalog::{self, Catalog},
+    process_name,
+    tables::{COMMON, prefix_of},
+};
+use outrigger_server::placement::{Isolation, Neighbour, Placement};
+use outrigger_work::RETRY_DELAY;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::sync::{SetOnce, watch};
+
+/// How long a start waits to learn its range from a store that it has reached.
+const KNOWN_WITHIN: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(crate) struct Home {
+    /// The namespaces of its apps.
+    namespaces: BTreeSet<String>,
+    /// None is needed for the default namespace, which always has the common range.
+    view: OnceLock<Arc<Prefixed>>,
+    pub(crate) placement: watch::Sender<Placement>,
+    /// Why the process can no longer use its range.
+    pub(crate) lost: SetOnce<NamespaceError>,
+}
+
+impl Home {
+    pub(crate) fn new(namespaces: &[&str]) -> Arc<Self> {
+        let namespaces = namespaces.iter().map(|it| namespace_or_default(it).to_owned()).collect();
+        Arc::new(Self { namespaces, ..Self::default() })
+    }
+
+    /// The namespace that the process would have to itself, if that was created.
+    pub(crate) fn sole_namespace(&self) -> Option<&str> {
+        match Vec::from_iter(&self.namespaces)[..] {
+            [sole] if sole != DEFAULT_NAMESPACE => Some(sole),
+            _ => None,
+        }
+    }
+
+    /// Whether `process` can be one of this range. What is stored in an isolated range may name any, since bound hosts write it.
+    pub(crate) fn may_have(&self, process: &str) -> bool {
+        !self.placement.borrow().is_isolated()
+            || self.sole_namespace().is_some_and(|own| process_name::is_of(process, own))
+    }
+
+    /// The part of `store` that its apps use.
+    pub(crate) fn space_in(&self, store: Space) -> Space {
+        if self.namespaces.iter().all(|it| it == DEFAULT_NAMESPACE) {
+            return store;
+        }
+        self.placement.send_modify(|it| it.isolation = Isolation::Unknown);
+        self.view.get_or_init(|| Prefixed::pending(&store)).space()
+    }
+
+    async fn follow(
+        &self,
+        store: &Space,
+        directory: &Directory,
+    ) -> Result<Infallible, NamespaceError> {
+        let mut changes =
+            Vec::from_iter(self.namespaces.iter().map(|name| catalog::watch(store, name)));
+        let mut first_range = None;
+        loop {
+            let rows = self.read(store).await;
+            let mut placement = Placement::default();
+            let mut border = Border::default();
+            for (name, row) in &rows {
+                let range = row.usable_range(name)?;
+                if range != COMMON {
+                    border.isolated = Some(
+                        self.sole_namespace()
+                            .ok_or_else(|| NamespaceError::Mixed(name.clone()))?
+                            .to_owned(),
+                    );
+                    placement.isolation = Isolation::Isolated { was_in_use: row.was_in_use };
+                }
+                if *first_range.get_or_insert(range) != range {
+                    return Err(NamespaceError::Moved(name.clone()));
+                }
+                border.grants.extend(row.grants.iter().filter_map(|grant| grant.calls()));
+            }
+            placement.neighbours = neighbours(store, &rows);
+            border.neighbours =
+                placement.neighbours.iter().map(|it| it.namespace.clone()).collect();
+            directory.set_border(border);
+            self.placement.send_replace(placement);
+            // Last, so that whoever has read from the view finds the placement known.
+            if let Some(view) = self.view.get() {
+                view.set_prefix(prefix_of(first_range.unwrap_or(COMMON)));
+            }
+            Watch::any(&mut changes).await;
+        }
+    }
+
+    async fn read(&self, store: &Space) -> Catalog {
+        let mut rows = Catalog::new();
+        for name in &self.namespaces {
+            let row = loop {
+                match catalog::get(store, name).await {
+                    Ok(row) => break row,
+                    // Outages of the store are reported elsewhere.
+                    Err(_) => store.world().sleep(RETRY_DELAY).await,
+                }
+            };
+            rows.insert(name.clone(), row);
+        }
+        rows
+    }
+
+    fn lose(&self, why: NamespaceError) {
+        if let Some(view) = self.view.get() {
+            view.close(why.to_string());
+        }
+        drop(self.lost.set(why));
+    }
+}
+
+/// The namespaces that have granted calls to those of `rows`.
+fn neighbours(store: &Space, rows: &Catalog) -> Vec<Neighbour> {
+    let mut neighbours = BTreeMap::new();
+    for grant in
+        rows.values().flat_map(|row| &row.grants).filter(|grant| rows.contains_key(&grant.to))
+    {
+        let Some(calls) = grant.calls() else { continue };
+        let neighbour = neighbours.entry(&grant.from).or_insert_with(|| Neighbour {
+            namespace: grant.from.clone(),
+            is_isolated: grant.from_range != COMMON,
+            space: store.under(prefix_of(grant.from_range)),
+            grants: Vec::new(),
+        });
+        neighbour.grants.push(calls);
+    }
+    neighbours.into_values().collect()
+}
+
+impl Node {
+    /// Finds the range of this process, and follows the grants of its namespaces from now on.
+    pub(crate) async fn follow_home(&self) -> Result<(), NamespaceError> {
+        let Ok(Some(space)) = self.engines.durable() else { return Ok(()) };
+        let home = &self.engines.home;
+        let following = Arc::clone(home);
+        let directory = Arc::clone(&self.directory);
+        let store = space.whole();
+        self.spawn_until_closed("namespace", async move {
+            let Err(why) = following.follow(&store, &directory).await;
+            following.lose(why);
+        });
+        let has_reached_store = space.hold() != Hold::Unknown;
+        if !has_reached_store {
+            return Ok(());
+        }
+        let mut placement = home.placement.subscribe();
+        let known = async {
+            tokio::select! {
+                why = home.lost.wait() => Err(why.clone()),
+                _ = placement.wait_for(|it| it.isolation != Isolation::Unknown) => Ok(()),
+            }
+        };
+        within(&*self.world, Deadline::after(&*self.world, KNOWN_WITHIN), known)
+            .await
+            .unwrap_or(Ok(()))
+    }
+
+    /// Refuses an app that does not belong into the range of this process.
+    pub(crate) async fn check_home(&self, namespace: &str) -> Result<(), NamespaceError> {
+        let namespace = namespace_or_default(namespace);
+        let home = &self.engines.home;
+        let Ok(Some(space)) = self.engines.durable() else { return Ok(()) };
+        if home.namespaces.contains(namespace) {
+            return Ok(());
+        }
+        for name in home.sole_namespace().into_iter().chain([namespace]) {
+            if catalog::get(&space.whole(), name).await?.usable_range(name)? != COMMON {
+                return Err(NamespaceError::Mixed(name.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until this process has to end because of its namespace, and returns why.
+    pub async fn until_namespace_changes(&self) -> NamespaceError {
+        self.engines.home.lost.wait().await.clone()
+    }
+
+    /// Warns of each app here whose id also runs in another namespace of the common range.
+    pub(crate) fn notice_shared_ids(&self) {
+        for host in self.local_hosts() {
+            let own = shared_ids(&host).into_iter().filter(|it| it.app == host.storage_name());
+            self.notice(own.map(|it| Notice {
+                code: Some("OUTR-0048"),
+                text: format!("{}. To keep them apart: {}", it.what, it.next),
+            }));
+        }
+    }
+}

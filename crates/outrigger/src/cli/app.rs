@@ -1,0 +1,86 @@
+//! `outrigger app delete`: removes an app's data from the store.
+
+use super::{
+    namespace::show_actions,
+    restored::store_failed,
+    store::{CommonArgs, audit, check_confirmed},
+};
+use outrigger_command::{
+    Context, Outcome,
+    failure::{Exit, Failure},
+    output,
+};
+use outrigger_kernel::{AppName, DEFAULT_NAMESPACE};
+use outrigger_keyspace::Space;
+use outrigger_namespaces::removal::{Fate, Removal};
+use outrigger_node::BLOCKS;
+use std::process::ExitCode;
+
+/// Remove a retired app from the store.
+#[derive(Debug, clap::Args)]
+pub(super) struct AppArgs {
+    #[command(subcommand)]
+    subcommand: AppCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum AppCommand {
+    /// Delete all that only this app uses: state, actors, workflows, jobs, consumer groups and more.
+    Delete(DeleteArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct DeleteArgs {
+    /// The app; NAMESPACE/ID outside the default namespace.
+    app: String,
+    /// Only list what would be deleted.
+    #[arg(long)]
+    dry_run: bool,
+    /// Confirm the deletion.
+    #[arg(long, conflicts_with = "dry_run")]
+    yes: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+pub(super) async fn run(args: AppArgs, context: Context) -> Outcome {
+    let AppCommand::Delete(args) = args.subcommand;
+    args.common
+        .data
+        .with_store(&context, async |store| delete(&args, store, &context).await)
+        .await?
+}
+
+async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome {
+    let app = AppName::parse(args.app.trim(), DEFAULT_NAMESPACE);
+    let removal = Removal::prepare(store, &BLOCKS, app).await?;
+    let found = removal.list().await.map_err(store_failed)?;
+    if found.is_empty() {
+        return Err(Failure::new(
+            "OUTR-0022",
+            Exit::NotFound,
+            format!("the store has nothing of the app {}", args.app),
+        )
+        .help("name an app outside the default namespace as NAMESPACE/ID"));
+    }
+    let rows = found.iter().map(|((fate, dataset), extent)| {
+        let action = match fate {
+            Fate::Deleted => "delete",
+            Fate::Kept => "keep: another app uses it",
+        };
+        (dataset.clone(), extent, action)
+    });
+    show_actions(args.common.output.format(), rows);
+    if args.dry_run {
+        return Ok(ExitCode::SUCCESS);
+    }
+    args.common.data.check_stopped(&removal.space(), |running| running == app, context).await?;
+    check_confirmed(
+        args.yes,
+        format!("this deletes the data of {} for good, and its work in progress", args.app),
+    )?;
+    audit(store, "DeleteApp", context).await;
+    removal.delete().await.map_err(store_failed)?;
+    output::note(&format!("{} is deleted; its data in external systems is not", args.app));
+    Ok(ExitCode::SUCCESS)
+}

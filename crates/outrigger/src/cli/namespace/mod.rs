@@ -1,0 +1,144 @@
+//! `outrigger namespace`: isolated namespaces, with their grants and quotas.
+
+mod create;
+mod restore;
+mod rules;
+mod show;
+
+pub(super) use show::show_actions;
+
+use super::{
+    restored::store_failed,
+    store::{CommonArgs, audit, check_confirmed},
+};
+use outrigger_command::{Context, Outcome, output, progress::ProgressBar};
+use outrigger_identity::HostList;
+use outrigger_kernel::World;
+use outrigger_keyspace::Space;
+use outrigger_namespaces::{
+    catalog,
+    tables::{Phase, prefix_of},
+    transfer,
+};
+use outrigger_node::{BLOCKS, identity::source_failed};
+use serde_json::json;
+use std::{convert::Infallible, process::ExitCode};
+
+/// Isolate namespaces from each other, and set their grants and quotas.
+#[derive(Debug, clap::Args)]
+pub(super) struct NamespaceArgs {
+    #[command(subcommand)]
+    subcommand: NamespaceCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum NamespaceCommand {
+    /// Isolate a namespace, and move the data that it already has.
+    Create(create::CreateArgs),
+    /// Print the namespaces that were created.
+    #[command(alias = "ls")]
+    List(CommonArgs),
+    /// Print the quotas and grants of a namespace, and measure its data by app and topic.
+    Show(Named),
+    /// Limit the size of a namespace, or its rate of commits.
+    Quota(rules::QuotaArgs),
+    /// Let another namespace call its apps, or receive the events of its topics.
+    Grant(rules::GrantArgs),
+    /// Take a grant back.
+    Revoke(rules::GrantArgs),
+    /// Replace the data of one namespace with what it has in a backup.
+    Restore(restore::RestoreArgs),
+    /// Delete a namespace with all its data, and revoke its tokens.
+    Delete {
+        #[command(flatten)]
+        named: Named,
+        /// Confirm the deletion.
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+/// The namespace that a command is about.
+#[derive(Debug, clap::Args)]
+struct Named {
+    /// The namespace.
+    #[arg(value_parser = trimmed)]
+    name: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+fn trimmed(text: &str) -> Result<String, Infallible> {
+    Ok(text.trim().to_owned())
+}
+
+impl Named {
+    fn done(&self, what: &str) -> Outcome {
+        let message = format!("the namespace {} {what}", self.name);
+        output::done(self.common.output.format(), &message, "name", &json!({ "name": self.name }));
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+pub(super) async fn run(args: NamespaceArgs, context: Context) -> Outcome {
+    use NamespaceCommand::{Create, Delete, Grant, List, Quota, Restore, Revoke, Show};
+    let context = &context;
+    let common = match &args.subcommand {
+        Create(args) => {
+            create::ensure_store(&args.named.common.data, context).await?;
+            &args.named.common
+        }
+        List(common) => common,
+        Show(named) | Delete { named, .. } => &named.common,
+        Quota(args) => &args.named.common,
+        Grant(args) | Revoke(args) => &args.named.common,
+        Restore(args) => &args.named.common,
+    };
+    let work = async |store: &Space| match &args.subcommand {
+        Create(args) => create::run(args, store, context).await,
+        List(common) => show::list(store, common.output.format()).await,
+        Show(named) => show::one(named, store).await,
+        Quota(args) => rules::quota(args, store, context).await,
+        Grant(args) => rules::grant(args, true, store, context).await,
+        Revoke(args) => rules::grant(args, false, store, context).await,
+        Restore(args) => Box::pin(restore::run(args, store, context)).await,
+        Delete { named, yes } => delete(named, *yes, store, context).await,
+    };
+    common.data.with_store(context, work).await?
+}
+
+async fn delete(named: &Named, is_confirmed: bool, store: &Space, context: &Context) -> Outcome {
+    let name = &named.name;
+    let namespace = catalog::get(store, name).await.map_err(store_failed)?;
+    if namespace.phase() == Phase::Creating {
+        catalog::cancel_creation(store, name).await?;
+        return named.done("is no longer being created, and its data is where it was");
+    }
+    let range = namespace.own_range(name)?;
+    named.common.data.check_stopped(&store.under(prefix_of(range)), |_| true, context).await?;
+    check_confirmed(
+        is_confirmed,
+        format!("this deletes all data of the namespace {name} for good"),
+    )?;
+    audit(store, "DeleteNamespace", context).await;
+    // A later namespace of this name may be another team's.
+    let hosts = HostList::new(store.clone());
+    for host in hosts.all().await.map_err(source_failed)? {
+        if host.credential.namespace() == Some(name) {
+            hosts.revoke(&host.credential.name, None).await.map_err(source_failed)?;
+        }
+    }
+    transfer::delete_originals(store, &BLOCKS, name).await?;
+    catalog::delete(store, name).await?;
+    named.done("is deleted; `outrigger compact` erases it from the disks")
+}
+
+/// Shows the progress of a copy.
+fn copy_progress(world: &dyn World) -> impl FnMut(u64, u64) {
+    let began = world.mono();
+    let mut bar = ProgressBar::default();
+    move |done, total| {
+        let text = format!("{} of {} copied", output::size(done), output::size(total));
+        bar.show(done as f64 / total.max(1) as f64, &text, world.mono().since(began));
+    }
+}

@@ -1,0 +1,107 @@
+//! `outrigger namespace restore`: the backup is unpacked into a temporary store, from which one range is copied.
+
+use super::{Named, copy_progress};
+use crate::cli::{
+    backup::{KeyArgs, client, failed, failure},
+    restore::{PointArgs, note_remains},
+    restored::store_failed,
+    store::{audit, check_confirmed},
+};
+use outrigger_backups::tables::{self, RESTORE};
+use outrigger_command::{Context, Outcome, failure::Failure, output};
+use outrigger_keyspace::Space;
+use outrigger_namespaces::{
+    catalog,
+    tables::{Phase, prefix_of},
+    transfer,
+};
+use outrigger_node::{
+    BLOCKS,
+    backups::{RestoreOptions, Staged},
+};
+use std::{fs, path::PathBuf};
+
+const WHAT: &str = "restored from";
+
+#[derive(Debug, clap::Args)]
+pub(super) struct RestoreArgs {
+    #[command(flatten)]
+    pub(super) named: Named,
+    /// The folder or URL that backups of this store were taken to.
+    location: String,
+    #[command(flatten)]
+    point: PointArgs,
+    /// Confirm that the namespace's present data is replaced.
+    #[arg(long)]
+    yes: bool,
+    /// Unpack the backup below this folder, which needs room for the whole store [default: the data folder].
+    #[arg(long, value_name = "DIR")]
+    scratch_dir: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyArgs,
+}
+
+pub(super) async fn run(args: &RestoreArgs, store: &Space, context: &Context) -> Outcome {
+    let Named { name, common } = &args.named;
+    let namespace = catalog::get(store, name).await.map_err(store_failed)?;
+    if namespace.phase() != Phase::Deleted {
+        let range = store.under(prefix_of(namespace.own_range(name)?));
+        common.data.check_stopped(&range, |_| true, context).await?;
+        check_confirmed(args.yes, format!("this replaces all data of the namespace {name}"))?;
+    }
+    let scratch = args.scratch_dir.clone().map_or_else(|| common.data.folder(context), Ok)?;
+    let folder = scratch.join(format!("restoring-{name}"));
+    // An interrupted restore leaves it behind.
+    drop(fs::remove_dir_all(&folder));
+    let restored = restore_through(folder.clone(), args, store, context).await;
+    drop(fs::remove_dir_all(folder));
+    let staged = restored?;
+    note_remains(staged.unfinished, staged.missing.map(|it| it.to_string()).as_deref());
+    let last = staged.restored.last;
+    args.named.done(&format!(
+        "is as it was at revision {}, {}",
+        last.revision,
+        output::time(last.time.0)
+    ))
+}
+
+async fn restore_through(
+    folder: PathBuf,
+    args: &RestoreArgs,
+    store: &Space,
+    context: &Context,
+) -> Result<Staged, Failure> {
+    let name = &args.named.name;
+    let unusable = || failed(&args.location, WHAT);
+    let mut options = RestoreOptions::default();
+    options.namespace = Some(name.clone());
+    let staging = args.key.source(&args.location, WHAT, context)?.stage(
+        args.point.goal(),
+        options,
+        folder,
+        client(context),
+    );
+    let staged = staging.await.map_err(|error| failure(&args.location, WHAT, &error))?;
+    // Events are ordered by revision, so new ones would sort before those of the backup, and never be delivered.
+    if staged.restored.last.revision > store.latest_revision().await.map_err(store_failed)? {
+        return Err(unusable().why("it is ahead of this store, so it is a backup of another one"));
+    }
+    let engine = staged.open(store.world()).map_err(|error| unusable().why(error))?;
+    let backup = Space::new(engine.clone(), context.world.clone());
+    if catalog::get(&backup, name).await.map_err(store_failed)?.phase() != Phase::Isolated {
+        engine.close().await;
+        return Err(unusable()
+            .why(format!("at that point it has no isolated namespace {name}"))
+            .help("choose another point with --time"));
+    }
+    audit(store, "RestoreNamespace", context).await;
+    // Runtimes look for work that waits for an operator only in a store that has this row.
+    tables::update(store, &RESTORE, |_| ()).await.map_err(store_failed)?;
+    let left_out =
+        transfer::restore(store, &backup, &BLOCKS, name, &mut copy_progress(&*context.world)).await;
+    engine.close().await;
+    for dataset in left_out? {
+        output::note(&format!("{dataset} is not restored: it fills itself from the other sites"));
+    }
+    Ok(staged)
+}

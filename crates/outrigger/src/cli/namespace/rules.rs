@@ -1,0 +1,128 @@
+//! `outrigger namespace quota`, `grant` and `revoke`.
+
+use super::{Named, trimmed};
+use crate::cli::store::audit;
+use outrigger_command::{Context, Outcome, output};
+use outrigger_kernel::World;
+use outrigger_keyspace::Space;
+use outrigger_namespaces::{
+    catalog,
+    tables::{EVERY_APP, Grant, Granted},
+};
+use outrigger_resources::spellings;
+use std::time::Duration;
+
+/// Nodes and runtimes that are connected have heard of a change by then, so that the next line of a script can rely on it.
+const HEARD_WITHIN: Duration = Duration::from_millis(500);
+/// The runtime's own rows and leases need this much.
+const BYTES_MIN: u64 = 64 << 10;
+const COMMIT_RATE_MIN: u32 = 10;
+const NAME_BYTES_MAX: usize = 512;
+const NO_LIMIT: &str = "none";
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("limit").required(true).multiple(true))]
+pub(super) struct QuotaArgs {
+    #[command(flatten)]
+    pub(super) named: Named,
+    /// The most keys and values, such as 10Gi; or none.
+    #[arg(long, value_name = "SIZE", group = "limit", value_parser = bytes)]
+    bytes: Option<Limit<u64>>,
+    /// The most commits per second through each node; or none.
+    #[arg(long, value_name = "N", group = "limit", value_parser = commit_rate)]
+    commits_per_second: Option<Limit<u32>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Limit<T>(Option<T>);
+
+fn bytes(text: &str) -> Result<Limit<u64>, String> {
+    match spellings::size(text) {
+        _ if text.trim().eq_ignore_ascii_case(NO_LIMIT) => Ok(Limit(None)),
+        Ok(bytes) if bytes >= BYTES_MIN => Ok(Limit(Some(bytes))),
+        _ => Err(format!(
+            "give a size such as 10Gi, of at least {}; or {NO_LIMIT}",
+            output::size(BYTES_MIN)
+        )),
+    }
+}
+
+fn commit_rate(text: &str) -> Result<Limit<u32>, String> {
+    match text.trim().parse() {
+        _ if text.trim().eq_ignore_ascii_case(NO_LIMIT) => Ok(Limit(None)),
+        Ok(rate) if rate >= COMMIT_RATE_MIN => Ok(Limit(Some(rate))),
+        _ => Err(format!("give a whole number of at least {COMMIT_RATE_MIN}; or {NO_LIMIT}")),
+    }
+}
+
+pub(super) async fn quota(args: &QuotaArgs, store: &Space, context: &Context) -> Outcome {
+    audit(store, "SetQuota", context).await;
+    catalog::update(store, &args.named.name, |namespace| {
+        if let Some(Limit(bytes)) = args.bytes {
+            namespace.bytes_max = bytes;
+        }
+        if let Some(Limit(rate)) = args.commits_per_second {
+            namespace.commit_rate_max = rate;
+        }
+    })
+    .await?;
+    context.world.sleep(HEARD_WITHIN).await;
+    args.named.done("has its new quota")
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("granted").required(true).multiple(true))]
+pub(super) struct GrantArgs {
+    #[command(flatten)]
+    pub(super) named: Named,
+    /// The other namespace.
+    #[arg(long, value_name = "NAMESPACE", value_parser = trimmed)]
+    to: String,
+    /// The other namespace may call this app; '*' for every app.
+    #[arg(long, value_name = "APP", group = "granted", value_delimiter = ',', value_parser = calls)]
+    calls: Vec<Granted>,
+    /// Events that are published to this topic also arrive in the topic of the same name there.
+    #[arg(long, value_name = "PUBSUB/TOPIC", group = "granted", value_parser = topic)]
+    topic: Vec<Granted>,
+}
+
+fn calls(text: &str) -> Result<Granted, &'static str> {
+    let app = text.trim();
+    let is_id = (1..=NAME_BYTES_MAX).contains(&app.len()) && !app.contains(['.', '/', '*', ' ']);
+    (is_id || app == EVERY_APP)
+        .then(|| Granted::Calls(app.to_owned()))
+        .ok_or("give the id of an app without its namespace, or '*'")
+}
+
+fn topic(text: &str) -> Result<Granted, &'static str> {
+    let text = text.trim();
+    let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('*');
+    let is_topic =
+        text.split_once('/').is_some_and(|(pubsub, topic)| is_name(pubsub) && is_name(topic));
+    is_topic
+        .then(|| Granted::Topic(text.to_owned()))
+        .ok_or("name one topic with its component, such as pubsub/orders")
+}
+
+pub(super) async fn grant(
+    args: &GrantArgs,
+    is_granted: bool,
+    store: &Space,
+    context: &Context,
+) -> Outcome {
+    let GrantArgs { named, to, calls, topic } = args;
+    let grant = |granted: &Granted| Grant {
+        from: named.name.clone(),
+        to: to.clone(),
+        granted: Some(granted.clone()),
+        ..Grant::default()
+    };
+    if is_granted {
+        named.common.data.check_upgraded(store, context).await?;
+    }
+    audit(store, if is_granted { "Grant" } else { "RevokeGrant" }, context).await;
+    catalog::set_grants(store, &Vec::from_iter(calls.iter().chain(topic).map(grant)), is_granted)
+        .await?;
+    context.world.sleep(HEARD_WITHIN).await;
+    named.done(&format!("{} that to {to}", if is_granted { "grants" } else { "no longer grants" }))
+}

@@ -1,0 +1,131 @@
+//! [`Placement`]: where the namespace of a runtime stands in its store. Few blocks need it: their `Space` is already that of the namespace.
+
+use crate::{
+    Host,
+    factory::{Assembly, Spec, unusable},
+};
+use outrigger_command::failure::Failure;
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::{KeyRange, Space, Watch};
+use tokio::sync::watch;
+
+/// The setting that says whether a component's namespace settings apply to all that the runtime stores in its system.
+const NAMESPACE_SCOPED: &str = "namespaceScoped";
+
+/// Whether a namespace has a range of the store to itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// It was never created, and shares the common range.
+    #[default]
+    Shared,
+    /// It was created.
+    Isolated {
+        /// Whether its apps may have run before that.
+        was_in_use: bool,
+    },
+    /// The store has not been reached yet.
+    Unknown,
+}
+
+/// A namespace beyond the border that has granted calls to its apps.
+#[derive(Clone, Debug)]
+pub struct Neighbour {
+    /// Its name.
+    pub namespace: String,
+    /// Whether it was created.
+    pub is_isolated: bool,
+    /// Its range. Only the registry and the rollouts may be read.
+    pub space: Space,
+    /// What it has granted.
+    pub grants: Vec<outrigger_calls::CallGrant>,
+}
+
+/// What a runtime knows about its namespace.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Placement {
+    /// Whether the namespace is isolated.
+    pub isolation: Isolation,
+    /// The namespaces whose apps it may call.
+    pub neighbours: Vec<Neighbour>,
+}
+
+/// The placement as it changes: a [part](crate::HostState::part) of each host, and a [service](Assembly::service).
+pub type PlacementWatch = watch::Receiver<Placement>;
+
+impl Placement {
+    /// The placement of `host`.
+    #[must_use]
+    pub fn of(host: &Host) -> PlacementWatch {
+        host.part().get_or_init(|| watch::channel(Self::default()).1).clone()
+    }
+
+    /// Begins to watch the keys `range(namespace)` of each neighbour. The future ends when they change, or the neighbours do.
+    #[must_use]
+    pub fn watch_neighbours(
+        mut placement: PlacementWatch,
+        range: fn(&str) -> KeyRange,
+    ) -> BoxFuture<'static, ()> {
+        let watch = |it: &Neighbour| it.space.watch(range(&it.namespace));
+        let mut watches =
+            Vec::from_iter(placement.borrow_and_update().neighbours.iter().map(watch));
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                Ok(()) = placement.changed() => {}
+                () = Watch::any(&mut watches) => {}
+            }
+        })
+    }
+
+    /// Whether the namespace is known to be isolated.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        matches!(self.isolation, Isolation::Isolated { .. })
+    }
+}
+
+impl Assembly<'_> {
+    /// Whether the app's namespace is isolated.
+    #[must_use]
+    pub fn isolation(&self) -> Isolation {
+        self.service::<PlacementWatch>().map_or(Isolation::Shared, |it| it.borrow().isolation)
+    }
+
+    /// Whether `things`, such as topics, get the namespace into their names in an external system. `is_asked_for` says whether the
+    /// component has Dapr's setting for that. Releases have ignored it, so it takes effect by itself only in a new namespace.
+    ///
+    /// # Errors
+    /// If there may be data under the other names, and the component does not say which names it wants.
+    pub fn is_namespace_scoped(
+        &mut self,
+        spec: &Spec<'_>,
+        things: &str,
+        is_asked_for: bool,
+    ) -> Result<bool, Failure> {
+        if let Some(is_scoped) = spec.settings.switch(NAMESPACE_SCOPED)? {
+            return Ok(is_scoped);
+        }
+        if !is_asked_for {
+            return Ok(false);
+        }
+        let why = match self.isolation() {
+            Isolation::Isolated { was_in_use: false } => return Ok(true),
+            Isolation::Isolated { was_in_use: true } => {
+                "the namespace may have been in use before it was created"
+            }
+            Isolation::Unknown => {
+                "the store is unreachable, so it is not known whether the namespace was created"
+            }
+            Isolation::Shared => {
+                self.notices.push(format!(
+                    "{} has a namespace setting, but its {things} are shared by all namespaces. {NAMESPACE_SCOPED}: true gives them new names with the namespace",
+                    spec.name
+                ));
+                return Ok(false);
+            }
+        };
+        Err(unusable(spec.component, &format!("its {things} may be stored with or without the namespace: {why}"))
+            .help(format!("set {NAMESPACE_SCOPED} to false for the names that all namespaces share, or to true for names with the namespace")))
+    }
+}

@@ -1,0 +1,83 @@
+//! Dapr's namespace settings, with two namespaces on one Redis.
+
+use anyhow::Result;
+use outrigger_tests::{
+    App, Folder, Reply, Start,
+    app::subscriptions,
+    components::component,
+    orders::{outrigger, post},
+    servers::Redis,
+};
+use serde_json::json;
+
+const ACTOR: &str = "/v1.0/actors/Cart/7";
+
+fn shop(redis: &Redis, data: &Folder, namespace: &str, more: &[(&str, &str)]) -> Start {
+    let address = redis.address();
+    let file = |name, kind, setting| {
+        component(name, kind, "v1", &[&[("redisHost", &*address), setting], more].concat())
+    };
+    Start::sidecar("shop")
+        .data(data.path())
+        .flag("--namespace", namespace)
+        .resource("state.yaml", &file("statestore", "state.redis", ("keyPrefix", "namespace")))
+        .resource("locks.yaml", &file("lockstore", "lock.redis", ("keyPrefix", "namespace")))
+        .resource("pubsub.yaml", &file("pubsub", "pubsub.redis", ("consumerID", "{namespace}")))
+}
+
+#[test]
+fn actors_locks_and_topics_are_apart() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    let data = Folder::new("namespaces")?;
+    let mut running = Vec::new();
+    for namespace in ["live", "trial"] {
+        outrigger(
+            &format!("namespace create {namespace} --data-dir {}", data.path().display()),
+            &[],
+        )?;
+        let app = App::start(|request| match &*request.path {
+            "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["news"])),
+            _ => Reply::json(&json!({"entities": ["Cart"]})),
+        })?;
+        let node = shop(&redis, &data, namespace, &[]).app_port(app.port).ready()?;
+        post(&node, &format!("{ACTOR}/method/m"), &json!({}))?;
+        assert_eq!(node.get(&format!("{ACTOR}/state/k"))?.status, 204);
+        post(
+            &node,
+            &format!("{ACTOR}/state"),
+            &json!([{"operation": "upsert", "request": {"key": "k", "value": 1}}]),
+        )?;
+        let lock = json!({"resourceId": "r", "lockOwner": namespace, "expiryInSeconds": 60});
+        assert_eq!(node.post("/v1.0-alpha1/lock/lockstore", &lock)?.json()["success"], true);
+        post(&node, "/v1.0/publish/pubsub/news", &json!(namespace))?;
+        let event = &app.wait_for("/on/news", 1)[0];
+        assert_eq!([&event["data"], &event["topic"]], [namespace, "news"]);
+        running.push((node, app));
+    }
+    assert_eq!(
+        redis.cli(&["exists", "livenews", "trialnews", "live.shop||Cart||7||k"])?.trim(),
+        "3"
+    );
+    assert_eq!(redis.cli(&["exists", "news"])?.trim(), "0");
+    Ok(())
+}
+
+#[test]
+fn a_namespace_that_was_in_use_has_to_choose_its_names() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    let data = Folder::new("namespaces")?;
+    let mut node = shop(&redis, &data, "live", &[]).ready()?;
+    post(&node, "/v1.0/publish/pubsub/news", &json!(1))?;
+    node.stop()?;
+    assert!(node.log().contains("its actors are shared by all namespaces"), "{}", node.log());
+    outrigger(&format!("namespace create live --data-dir {}", data.path().display()), &[])?;
+    assert!(
+        shop(&redis, &data, "live", &[])
+            .ready()
+            .is_err_and(|it| format!("{it:#}").contains("namespaceScoped"))
+    );
+    let node = shop(&redis, &data, "live", &[("namespaceScoped", "false")]).ready()?;
+    post(&node, "/v1.0/publish/pubsub/news", &json!(2))?;
+    assert_eq!(redis.cli(&["xlen", "news"])?.trim(), "2");
+    Ok(())
+}

@@ -1,0 +1,156 @@
+//! Creating, restoring and deleting a namespace, and removing an app.
+
+use super::{ACCOUNT, Store, append, save, saved, with_space};
+use anyhow::Result;
+use futures_util::future::{Either, select};
+use outrigger_namespaces::transfer;
+use outrigger_node::BLOCKS;
+use outrigger_tests::{
+    Folder, Start,
+    orders::{Shop, approve, place, post, until_shown},
+    wait,
+};
+use serde_json::{Value, json};
+use std::pin::pin;
+
+#[test]
+fn a_namespace_takes_its_data_along_and_asks_about_what_is_shared() -> Result<()> {
+    let store = Store::with(&[])?;
+    let shop = Shop::start()?;
+    let mut live = store.shop("live", &shop)?;
+    let mut trial = store.place("trial", Start::sidecar("shop")).ready()?;
+    wait::eventually("a warning", || trial.log().find("outrigger namespace create trial"));
+    until_shown(&live, "/v1.0-alpha1/problems", "namespaces-share-data");
+    save(&live, "balance", "100")?;
+    assert_eq!(saved(&trial, "balance")?, "100");
+    append(&live, "first")?;
+    place(&live, "o-1")?;
+    assert_eq!(shop.0.wait_for("/reserve", 1).len(), 1);
+    assert!(store.refusal("namespace create live --move *").contains("live/shop"));
+    live.stop()?;
+    post(&trial, "/v1.0/publish/pubsub/news", &json!(1))?;
+    trial.stop()?;
+
+    assert!(store.refusal("namespace create live").contains("undecided"));
+    assert!(
+        store
+            .refusal("namespace create live --move * --copy stat/*")
+            .contains("matches no dataset")
+    );
+    assert_eq!(store.command("namespace list")?, json!([]));
+    store.command("namespace create live --move * --copy state/*")?;
+
+    let live = store.shop("live", &shop)?;
+    let trial =
+        store.place("trial", super::with_streams(Start::sidecar("shop").components())).ready()?;
+    save(&trial, "other", "1")?;
+    assert_eq!(
+        [saved(&live, "balance")?, saved(&trial, "balance")?, saved(&live, "other")?],
+        [json!("100"), json!("100"), Value::Null]
+    );
+    append(&live, "second")?;
+    assert_eq!(live.get(ACCOUNT)?.json()["events"].as_array().map(Vec::len), Some(2));
+    assert!(!trial.get(ACCOUNT)?.text().contains("first"));
+    approve(&live, "o-1")?;
+    assert_eq!(shop.0.wait_for("/ship", 1).len(), 1);
+    assert_eq!(shop.0.wait_for("/on/news", 1).len(), 1);
+    assert_eq!(["/reserve", "/ship", "/on/news"].map(|path| shop.calls(path)), [1; 3]);
+    assert_eq!(store.command("namespace create new")?, json!([]));
+    Ok(())
+}
+
+#[test]
+fn an_interrupted_creation_hides_nothing_and_can_be_repeated_or_cancelled() -> Result<()> {
+    let store = Store::with(&[])?;
+    let start = || store.place("live", Start::sidecar("shop"));
+    let mut live = start().ready()?;
+    let entries = Vec::from_iter(
+        (0..2_000).map(|number| json!({"key": format!("k{number}"), "value": number})),
+    );
+    post(&live, "/v1.0/state/statestore", &json!(entries))?;
+    live.stop()?;
+    for way_out in ["delete", "create"] {
+        with_space(store.folder.path(), async |space| {
+            let first_page = tokio::sync::Notify::new();
+            let progress = &mut |_, _| first_page.notify_one();
+            let creating = transfer::create(&space, &BLOCKS, "live", &[], progress);
+            assert!(matches!(
+                select(pin!(first_page.notified()), pin!(creating)).await,
+                Either::Left(_)
+            ));
+            Ok(())
+        })?;
+        assert!(start().ready().is_err_and(|it| format!("{it:#}").contains("is being created")));
+        store.command(&format!("namespace {way_out} live"))?;
+        let mut live = start().ready()?;
+        assert_eq!([saved(&live, "k0")?, saved(&live, "k999")?], [0, 999]);
+        live.stop()?;
+    }
+    assert!(!store.command("namespace show default")?.to_string().contains("statestore"));
+    Ok(())
+}
+
+#[test]
+fn one_namespace_is_restored_or_deleted_while_another_goes_on() -> Result<()> {
+    let store = Store::with(&["live", "trial"])?;
+    let backups = Folder::new("backups")?;
+    let backup = backups.join("b").display().to_string();
+    let shop = Shop::start()?;
+    let mut live = store.shop("live", &shop)?;
+    let trial = store.place("trial", Start::sidecar("shop")).ready()?;
+    save(&live, "k", "old")?;
+    place(&live, "o-1")?;
+    assert_eq!(shop.0.wait_for("/reserve", 1).len(), 1);
+    store.command(&format!("backup {backup}"))?;
+    save(&live, "k", "new")?;
+    save(&trial, "k", "new")?;
+    assert!(store.refusal(&format!("namespace restore live {backup} --yes")).contains("running"));
+    live.kill()?;
+    store.command(&format!("namespace restore live {backup} --yes"))?;
+
+    let mut live = store.shop("live", &shop)?;
+    assert_eq!([saved(&live, "k")?, saved(&trial, "k")?], ["old", "new"]);
+    until_shown(&live, "/v1.0-alpha1/problems", "restore-needs-operator");
+    store.command("restored resume o-1")?;
+    approve(&live, "o-1")?;
+    assert_eq!(shop.0.wait_for("/ship", 1).len(), 1);
+    post(&live, "/v1.0/publish/pubsub/news", &json!(1))?;
+    assert_eq!(shop.0.wait_for("/on/news", 1).len(), 1);
+
+    live.stop()?;
+    assert!(store.refusal("namespace delete live").contains("--yes"));
+    store.command("namespace delete live --yes")?;
+    assert!(store.shop("live", &shop).is_err_and(|it| format!("{it:#}").contains("was deleted")));
+    store.command("namespace create live")?;
+    assert_eq!(
+        [saved(&store.shop("live", &shop)?, "k")?, saved(&trial, "k")?],
+        [Value::Null, json!("new")]
+    );
+    Ok(())
+}
+
+#[test]
+fn an_app_is_removed_without_what_another_uses() -> Result<()> {
+    let store = Store::with(&["live"])?;
+    let shop = Shop::start()?;
+    let bank = store.place("live", Start::sidecar("bank")).ready()?;
+    let twin = store.place("default", Start::sidecar("shop")).ready()?;
+    save(&bank, "k", "of the bank")?;
+    for (namespace, left) in [("live", Value::Null), ("shared", json!("1"))] {
+        let mut node = store.shop(namespace, &shop)?;
+        save(&node, "k", "1")?;
+        place(&node, "o-1")?;
+        post(&node, "/v1.0-alpha1/jobs/late", &json!({"dueTime": "1h"}))?;
+        let plan = store.command(&format!("app delete {namespace}/shop --dry-run"))?.to_string();
+        assert!(plan.contains("group shop of topic/pubsub/news"), "{plan}");
+        assert!(store.refusal(&format!("app delete {namespace}/shop --yes")).contains("running"));
+        node.stop()?;
+        store.command(&format!("app delete {namespace}/shop --yes"))?;
+        let node = store.shop(namespace, &shop)?;
+        assert_eq!(saved(&node, "k")?, left);
+        assert_ne!(node.get("/v1.0-alpha1/jobs/late")?.status, 200);
+        assert!(!node.get("/v1.0-alpha1/workflows")?.text().contains("o-1"));
+    }
+    assert_eq!([saved(&bank, "k")?, saved(&twin, "k")?], ["of the bank", "1"]);
+    Ok(())
+}
