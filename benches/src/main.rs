@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 49] = [
+const MEASURES: [(&str, Measure); 50] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("namespaces", measure::namespaces::run),

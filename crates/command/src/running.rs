@@ -91,6 +91,12 @@ impl RunningApp {
         }
     }
 
+    /// Whether `other` has the same id and namespace.
+    #[must_use]
+    pub fn is_same_app(&self, other: &Self) -> bool {
+        self.app_id == other.app_id && self.is_in(other.namespace.as_deref().unwrap_or_default())
+    }
+
     /// Whether it is in `namespace`, or may be.
     pub(crate) fn is_in(&self, namespace: &str) -> bool {
         let own = self.namespace.as_deref();

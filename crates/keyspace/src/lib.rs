@@ -19,6 +19,7 @@
 //! - everything has a bound ([`limits`]), and going over it is an error that names the bound and changes nothing.
 #![forbid(unsafe_code)]
 
+pub mod accepted;
 pub mod clock;
 mod commit;
 #[cfg(any(test, feature = "conformance"))]

@@ -140,7 +140,8 @@ impl Space {
         self.commit(Transaction { writes, makes_room, ..self.transaction() }).await
     }
 
-    async fn commit(&self, transaction: Transaction) -> Result<Committed, CommitError> {
+    async fn commit(&self, mut transaction: Transaction) -> Result<Committed, CommitError> {
+        crate::accepted::mark(&mut transaction);
         self.availability.expect_answer(&*self.world);
         let result = self.engine.commit(transaction).await;
         self.availability.observe(&result);

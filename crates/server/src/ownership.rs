@@ -75,6 +75,14 @@ pub struct Dataset {
     pub owner: Owner,
 }
 
+impl Dataset {
+    /// The name of the rows of one of its consumer groups.
+    #[must_use]
+    pub fn name_of_group(&self, group: &str) -> String {
+        format!("group {group} of {self}")
+    }
+}
+
 impl std::fmt::Display for Dataset {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.name.is_empty() {
@@ -91,6 +99,8 @@ pub enum Mobility {
     /// Nothing.
     #[default]
     Free,
+    /// It moves freely, but a restore keeps the present rows, so that what was revoked stays revoked.
+    Credentials,
     /// It only annotates other datasets, so both ranges get it.
     Annotation,
     /// It only shows that its app has run, and stays until it ages out.

@@ -2,12 +2,13 @@
 
 use super::{ACCOUNT, Cluster, Store, append, command_at, save, saved, with_streams};
 use anyhow::Result;
+use outrigger_namespaces::erasure::UNPACKED_BACKUPS;
 use outrigger_tests::{
     Folder, Node, eventually,
     orders::{Shop, approve, post, until_shown},
 };
 use serde_json::json;
-use std::{path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 const ADDRESS: &str = "7-Lovelace-Lane";
 /// Enough for a value to get into a file of values.
@@ -50,6 +51,9 @@ fn one_host_erases_its_log_and_its_index() -> Result<()> {
     store.command("compact")?;
     save(&node, ADDRESS, ADDRESS)?;
     delete_customer(&node)?;
+    let unpacked = store.folder.join(UNPACKED_BACKUPS);
+    fs::create_dir(&unpacked)?;
+    fs::write(unpacked.join("left-by-a-crash"), ADDRESS)?;
     let files = files_with_address(store.folder.path())?;
     assert!(["log-", "run-", "values-"].iter().all(|kind| files.contains(kind)), "{files}");
     store.command("compact")?;

@@ -87,7 +87,7 @@ impl Side {
         let listen = format!("127.0.0.1:{}", ports::free());
         let peers = format!("us=127.0.0.1:{}", ports::free());
         let files = [
-POLICY.to_owned(),
+            POLICY.to_owned(),
             component("sharded", "state.sharded", "v1", &[("shards", "embedded:a, embedded:b")]),
             component(
                 "site",

@@ -7,6 +7,7 @@ use outrigger_namespaces::transfer;
 use outrigger_node::BLOCKS;
 use outrigger_tests::{
     Folder, Start,
+    components::component,
     orders::{Shop, approve, place, post, until_shown},
     wait,
 };
@@ -69,7 +70,7 @@ fn an_interrupted_creation_hides_nothing_and_can_be_repeated_or_cancelled() -> R
     );
     post(&live, "/v1.0/state/statestore", &json!(entries))?;
     live.stop()?;
-    for way_out in ["delete", "create"] {
+    for way_out in ["namespace delete live", "compact", "namespace create live"] {
         with_space(store.folder.path(), async |space| {
             let first_page = tokio::sync::Notify::new();
             let progress = &mut |_, _| first_page.notify_one();
@@ -81,7 +82,7 @@ fn an_interrupted_creation_hides_nothing_and_can_be_repeated_or_cancelled() -> R
             Ok(())
         })?;
         assert!(start().ready().is_err_and(|it| format!("{it:#}").contains("is being created")));
-        store.command(&format!("namespace {way_out} live"))?;
+        store.command(way_out)?;
         let mut live = start().ready()?;
         assert_eq!([saved(&live, "k0")?, saved(&live, "k999")?], [0, 999]);
         live.stop()?;
@@ -152,5 +153,40 @@ fn an_app_is_removed_without_what_another_uses() -> Result<()> {
         assert!(!node.get("/v1.0-alpha1/workflows")?.text().contains("o-1"));
     }
     assert_eq!([saved(&bank, "k")?, saved(&twin, "k")?], ["of the bank", "1"]);
+    Ok(())
+}
+
+#[test]
+fn each_side_of_a_split_topic_keeps_its_own_group() -> Result<()> {
+    let store = Store::with(&[])?;
+    let shop = Shop::start()?;
+    let bank = || {
+        store.place("default", Start::sidecar("bank").components().app_port(shop.0.port)).ready()
+    };
+    bank()?.stop()?;
+    store.shop("live", &shop)?.stop()?;
+    post(&store.holder, "/v1.0/publish/pubsub/news", &json!(1))?;
+    assert!(store.refusal("namespace create live --move *").contains("group bank"));
+    store.command("namespace create live --copy *")?;
+    let nodes = [(bank()?, "\"shop\""), (store.shop("live", &shop)?, "\"bank\"")];
+    assert_eq!(shop.0.wait_for("/on/news", 2).len(), 2);
+    for (node, foreign) in &nodes {
+        let topic = node.get("/v1.0-alpha1/topics/pubsub/news")?;
+        assert!(topic.status == 200 && !topic.text().contains(foreign), "{}", topic.text());
+    }
+    Ok(())
+}
+
+#[test]
+fn a_misspelt_namespace_deletes_nothing() -> Result<()> {
+    let store = Store::with(&[])?;
+    let start = Start::sidecar("bank").resource(
+        "s.yaml",
+        &component("statestore", "state.outrigger", "v1", &[("keyPrefix", "shop")]),
+    );
+    let bank = store.place("default", start).ready()?;
+    save(&bank, "k", "1")?;
+    assert!(store.command("app delete trail/shop --yes")?.to_string().contains("unclear"));
+    assert_eq!(saved(&bank, "k")?, "1");
     Ok(())
 }

@@ -1,8 +1,10 @@
 //! A namespace at its quota.
 
-use super::{Store, save, saved};
+use super::{ACCOUNT, Store, append, save, saved};
 use anyhow::Result;
 use outrigger_tests::{
+    Node, Start,
+    app::{App, Reply},
     eventually, http,
     orders::{Shop, approve, place, post, until_shown},
 };
@@ -51,5 +53,68 @@ fn at_its_quota_a_namespace_finishes_its_work_and_begins_none() -> Result<()> {
         );
     }
     eventually("room", || save(&live, "new", "1").ok());
+    Ok(())
+}
+
+const ANNOUNCE: &str = "apiVersion: outrigger.dev/v1
+kind: Saga
+metadata: {name: announce}
+spec:
+  steps:
+    - {name: approve, wait: {signal: approval}}
+    - {name: tell, publish: {pubsub: pubsub, topic: news}}
+";
+
+fn fill(node: &Node, mebibytes: usize) -> Result<()> {
+    (0..mebibytes).try_for_each(|number| save(node, &format!("k{number}"), &"x".repeat(1 << 20)))
+}
+
+#[test]
+fn at_its_quota_a_saga_publishes_and_an_event_becomes_a_dead_letter() -> Result<()> {
+    let store = Store::with(&["live"])?;
+    let app = App::start(|request| match &*request.path {
+        "/dapr/subscribe" => Reply::json(&json!([
+            {"pubsubname": "pubsub", "topic": "news", "route": "/news", "deadLetterTopic": "dead"},
+            {"pubsubname": "pubsub", "topic": "dead", "route": "/dead"},
+        ])),
+        "/news" => Reply::json(&json!({"status": "DROP"})),
+        _ => Reply::json(&json!({})),
+    })?;
+    let start =
+        Start::sidecar("shop").components().app_port(app.port).resource("saga.yaml", ANNOUNCE);
+    let live = store.place("live", start).ready()?;
+    post(&live, "/v1.0-alpha1/sagas/announce/start?instanceID=a-1", &json!({}))?;
+    fill(&live, 2)?;
+    store.command("namespace quota live --bytes 1Mi")?;
+    assert!(post(&live, "/v1.0/publish/pubsub/news", &json!(1)).is_err());
+    approve(&live, "a-1")?;
+    assert_eq!(["/dead", "/news"].map(|path| app.wait_for(path, 1).len()), [1, 1]);
+    Ok(())
+}
+
+#[test]
+fn beyond_its_reserve_a_namespace_stops_no_sender_and_can_make_room() -> Result<()> {
+    let store = Store::with(&["live"])?;
+    let shop = Shop::start()?;
+    let mut live = store.shop("live", &shop)?;
+    append(&live, "first")?;
+    assert!(
+        store
+            .refusal("namespace grant default --to live --topic ledger/accounts")
+            .contains("streams")
+    );
+    fill(&live, 20)?;
+    live.stop()?;
+    store.command("namespace grant default --to live --topic pubsub/news")?;
+    post(&store.holder, "/v1.0/publish/pubsub/news", &json!(1))?;
+    store.command("namespace quota live --bytes 1Mi")?;
+    post(&store.holder, "/v1.0/publish/pubsub/news", &json!(2))?;
+
+    let live = store.shop("live", &shop)?;
+    until_shown(&live, "/v1.0-alpha1/problems", "has missed 1 of the events");
+    assert_eq!(shop.0.wait_for("/on/news", 1).len(), 1);
+    assert!(save(&live, "k0", "1").is_err());
+    let deleted = live.send("DELETE", ACCOUNT, &[], b"")?;
+    assert!(deleted.status < 300, "{}", deleted.text());
     Ok(())
 }

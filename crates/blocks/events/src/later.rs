@@ -18,6 +18,7 @@ use futures_util::future::try_join_all;
 use outrigger_kernel::{Deadline, Wall, logical, sandbox::sleep_until_due, within};
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Record, Space, Stamp, StoreFault, TransactError, Tx, Write,
+    accepted::continuing,
 };
 use outrigger_work::{Limit, Scan, TimeUnit, Timers, planted::Bug, until_done};
 use std::{
@@ -109,7 +110,9 @@ impl Delayed {
                 timers.due(Limit { rows: 1, ..BATCH }, |_| false).await;
                 let moved = || async {
                     let deadline = Deadline::after(world, COMMIT_WITHIN);
-                    let moving = self.space.transact(deadline, |tx| self.move_batch(tx, &writes));
+                    let moving = continuing(
+                        self.space.transact(deadline, |tx| self.move_batch(tx, &writes)),
+                    );
                     moving.await.map_err(TransactError::into_error)
                 };
                 until_done(world, "delayed messages", moved).await;
@@ -196,7 +199,9 @@ impl Delayed {
                 Ok::<_, TransactError<StoreFault>>(())
             };
             if !overdue.is_empty() {
-                let taken = self.space.transact(Deadline::after(world, COMMIT_WITHIN), take).await;
+                let taken =
+                    continuing(self.space.transact(Deadline::after(world, COMMIT_WITHIN), take))
+                        .await;
                 taken.map_err(TransactError::into_error)?;
             }
             if let Some(next) = coming.first() {

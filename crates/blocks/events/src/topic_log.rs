@@ -2,10 +2,10 @@
 
 use crate::{
     publish,
-    tables::{MESSAGES, TopicKeys},
+    tables::{MESSAGES, TopicKeys, is_urgent},
 };
 use bytes::Bytes;
-use outrigger_keyspace::{CommitError, Write};
+use outrigger_keyspace::Write;
 
 /// The log of one topic.
 #[derive(Debug)]
@@ -30,23 +30,28 @@ impl TopicLog {
         &self.0.messages
     }
 
+    /// The key of the row that makes it a topic of streams.
+    #[must_use]
+    pub fn streams_key(&self) -> &Bytes {
+        &self.0.kept
+    }
+
+    /// Whether a stored message can be copied. The payload of a claim check cannot: it is deleted with the original.
+    #[must_use]
+    pub fn can_copy(message: &Bytes) -> bool {
+        MESSAGES.decode(message.clone()).is_ok_and(|it| it.blob.is_none())
+    }
+
     /// The writes that append copies of the stored `messages`.
-    ///
-    /// # Errors
-    /// If one has its payload in a claim check, which would be deleted with the original.
-    pub fn copies(&self, messages: Vec<Bytes>) -> Result<Vec<Write>, CommitError> {
+    #[must_use]
+    pub fn copies(&self, messages: &[Bytes]) -> Vec<Write> {
         let mut writes = vec![publish::exists(&self.0), publish::count(&self.0, messages.len())];
         for stored in messages {
-            let message = MESSAGES.decode(stored.clone()).unwrap_or_default();
-            if message.blob.is_some() {
-                let why = "the topic is granted to another namespace, so its events must be too small for the claim check";
-                return Err(CommitError::Unavailable(why.to_owned()));
-            }
-            writes.push(publish::append(&self.0, stored));
-            if message.urgent {
+            writes.push(publish::append(&self.0, stored.clone()));
+            if is_urgent(stored) {
                 writes.push(publish::urgent(&self.0, 1));
             }
         }
-        Ok(writes)
+        writes
     }
 }

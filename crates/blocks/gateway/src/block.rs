@@ -6,7 +6,7 @@ use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Block, Description, Host,
-    ownership::{Owned, Owner, Ownership, StoredRow},
+    ownership::{Mobility, Owned, Owner, Ownership, StoredRow},
     problems::ListedProblem,
 };
 use std::{
@@ -56,7 +56,8 @@ impl Block for GatewayBlock {
     fn ownership(&self, mut row: StoredRow<'_>) -> Owned {
         let name = row.text()?;
         if row.table == crate::tables::KEYS.number() {
-            return Ok(Ownership::new("api-keys", name.clone(), Owner::Namespace(name)));
+            return Ok(Ownership::new("api-keys", name.clone(), Owner::Namespace(name))
+                .with(Mobility::Credentials));
         }
         Ok(Ownership::of_app("gateway", name))
     }

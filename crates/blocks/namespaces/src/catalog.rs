@@ -3,8 +3,8 @@
 use crate::{
     NamespaceError, process_name,
     tables::{
-        self, COMMON, Grant, Granted, LAST_RANGE, NAMESPACES, Namespace, Originals, Phase, USAGE,
-        prefix_of,
+        self, COMMON, Grant, Granted, LAST_RANGE, MISSED, NAMESPACES, Namespace, Originals, Phase,
+        USAGE, prefix_of,
     },
 };
 use outrigger_kernel::{DEFAULT_NAMESPACE, Deadline};
@@ -112,7 +112,7 @@ pub async fn update(
     .await
 }
 
-/// Makes `grants`, or with `is_granted` false takes them back.
+/// Makes `grants`, or with `is_granted` false takes them back. Either way, the count of missed events begins anew.
 ///
 /// # Errors
 /// If no border lies between the namespaces of a grant, or the store fails.
@@ -121,6 +121,16 @@ pub async fn set_grants(
     grants: &[Grant],
     is_granted: bool,
 ) -> Result<(), NamespaceError> {
+    for grant in grants {
+        let Some((name, log)) = grant.topic() else { continue };
+        let receiver = store.under(prefix_of(get(store, &grant.to).await?.range));
+        if is_granted
+            && receiver.snapshot(Level::Linearizable).await?.get(log.streams_key()).await?.is_some()
+        {
+            return Err(NamespaceError::ReceivesStreams(name.clone()));
+        }
+        receiver.write(vec![Write::Delete { key: MISSED.key(&(name.clone(),)) }]).await?;
+    }
     change(store, |draft| grants.iter().try_for_each(|grant| draft.set_grant(grant, is_granted)))
         .await
 }
@@ -211,9 +221,15 @@ pub(crate) async fn end_range(
     .await
 }
 
-/// Deletes what was written to dropped ranges in the moment before every node had heard of their end.
-pub(crate) async fn sweep(store: &Space) -> Result<(), NamespaceError> {
-    change(store, |_| Ok(())).await
+/// Drops the ranges of unfinished creations and restores. A command that is still filling one fails.
+///
+/// Like every change, it also deletes what was written to dropped ranges before every node had heard of their end.
+pub(crate) async fn drop_unfinished(store: &Space) -> Result<(), NamespaceError> {
+    change(store, |draft| {
+        draft.catalog.values_mut().for_each(|row| row.next_range = None);
+        Ok(())
+    })
+    .await
 }
 
 /// The catalog during a change.

@@ -4,11 +4,15 @@
 use crate::{
     NamespaceError, catalog,
     tables::{self, ERASURE_REPORTS, ERASURE_REQUEST, ErasureReport},
+    transfer,
 };
 use outrigger_keyspace::{Level, Record, Space, StoreFault, Watch, Write, replica::Erasure};
+use outrigger_server::Blocks;
 use outrigger_work::{RETRY_DELAY, Scan};
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, io::ErrorKind, path::Path, time::Duration};
 
+/// The folder, in a data folder, below which the restore of a namespace unpacks its backup.
+pub const UNPACKED_BACKUPS: &str = "restoring-namespaces";
 const STEP_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The files of one node.
@@ -18,6 +22,9 @@ pub trait Storage: Send + Sync {
 
     /// The addresses of all nodes.
     fn nodes(&self) -> Vec<String>;
+
+    /// The data folder.
+    fn folder(&self) -> &Path;
 
     /// Tells these files from others that the node has had.
     fn id(&self) -> u64;
@@ -33,8 +40,12 @@ pub trait Storage: Send + Sync {
 ///
 /// # Errors
 /// When the store fails.
-pub async fn request(store: &Space) -> Result<u64, NamespaceError> {
-    catalog::sweep(store).await?;
+pub async fn request(store: &Space, blocks: &Blocks) -> Result<u64, NamespaceError> {
+    // An interrupted command leaves copies of rows, which no delete through the API has reached.
+    catalog::drop_unfinished(store).await?;
+    for (name, _) in catalog::all(store).await?.iter().filter(|(_, it)| it.originals.is_some()) {
+        transfer::delete_originals(store, blocks, name).await?;
+    }
     let put =
         Write::Put { key: ERASURE_REQUEST.key(&()), value: ().encode_record(), expires_at: None };
     Ok(store.write_making_room(vec![put]).await?.revision)
@@ -94,6 +105,13 @@ async fn serve_last(store: &Space, storage: &dyn Storage) -> Result<(), StoreFau
         return Ok(());
     }
     let key = ERASURE_REPORTS.key(&(storage.address(),));
+    let unpacked = storage.folder().join(UNPACKED_BACKUPS);
+    if let Err(error) = tokio::fs::remove_dir_all(&unpacked).await
+        && error.kind() != ErrorKind::NotFound
+    {
+        tracing::warn!(%error, folder = %unpacked.display(), "an unpacked backup cannot be erased");
+        return Err(StoreFault::Unavailable(error.to_string()));
+    }
     storage.begin(revision);
     loop {
         match storage.step() {

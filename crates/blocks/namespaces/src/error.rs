@@ -2,7 +2,7 @@
 
 use crate::catalog::{GRANTS_MAX, NAME_BYTES_MAX, NAMESPACES_MAX};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_keyspace::StoreFault;
+use outrigger_keyspace::{CommitError, StoreFault};
 
 /// Why a namespace cannot be changed or used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,6 +55,24 @@ pub enum NamespaceError {
     Fixed(String),
     #[error("these share the payloads of claim checks, so they all move or all stay: {0}")]
     PayloadsSplit(String),
+    #[error(
+        "{topic} has the consumer group {group} of an app in another namespace, which would lose its events"
+    )]
+    ForeignGroup { topic: String, group: String },
+    #[error("the namespace {0} is isolated, which the release of this runtime does not support")]
+    Ignored(String),
+    #[error(
+        "{0} cannot hold streams in a namespace that receives it by a grant: the copies are in no stream, and could never be erased"
+    )]
+    ReceivesStreams(String),
+    #[error(
+        "{0} is granted to another namespace, so its events must be too small for the claim check"
+    )]
+    ClaimCheck(String),
+    #[error(
+        "{0} is replicated between sites, and a restore would drop the writes that the other sites do not have yet"
+    )]
+    Replicated(String),
     #[error(transparent)]
     Store(StoreFault),
 }
@@ -66,6 +84,10 @@ impl<T: Into<StoreFault>> From<T> for NamespaceError {
 }
 
 impl NamespaceError {
+    pub(crate) fn into_refusal(self) -> CommitError {
+        CommitError::Unavailable(self.to_string())
+    }
+
     fn remedy(&self) -> Option<String> {
         Some(match self {
             Self::NotCreated(name) | Self::Deleted(name) => format!("`outrigger namespace create {name}` creates it"),
@@ -75,6 +97,8 @@ impl NamespaceError {
             Self::InUse(_) => "stop the apps that write to it, or choose --copy or --leave for it".to_owned(),
             Self::Undecided => "decide with --move, --copy or --leave and the name of a dataset, which may end in *; --leave '*' leaves all the rest".to_owned(),
             Self::Fixed(_) => "choose --leave for it; the site then fills itself from the other sites".to_owned(),
+            Self::ForeignGroup { .. } => "choose --copy for it: each side then keeps its own groups".to_owned(),
+            Self::Replicated(_) => "let the other sites catch up, delete the namespace, and restore it then".to_owned(),
             _ => return None,
         })
     }

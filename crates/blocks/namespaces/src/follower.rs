@@ -2,7 +2,7 @@
 
 use crate::{
     catalog::{self, Catalog},
-    tables::{COMMON, Granted, NAMESPACES, Namespace, prefix_of},
+    tables::{COMMON, Grant, NAMESPACES, Namespace, prefix_of},
 };
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -24,10 +24,13 @@ pub(crate) struct Known {
     names: HashMap<u32, String>,
     /// The granted topics, by what the keys of their events begin with.
     pub(crate) topics: HashMap<Bytes, GrantedTopic>,
+    /// The topics that receive copies, by the key that would make them topics of streams.
+    pub(crate) never_streams: HashMap<Bytes, String>,
 }
 
 #[derive(Debug)]
 pub(crate) struct GrantedTopic {
+    pub(crate) name: String,
     pub(crate) log: TopicLog,
     /// The ranges that get its events.
     pub(crate) receivers: Vec<u32>,
@@ -40,20 +43,19 @@ impl Known {
             let ranges = row.next_range.into_iter().chain([row.range]).filter(|it| *it != COMMON);
             known.names.extend(ranges.map(|range| (range, name.clone())));
             for grant in row.grants.iter().filter(|grant| grant.to == *name) {
-                if let Some(Granted::Topic(topic)) = &grant.granted
-                    && let Some((broker, topic)) = topic.split_once('/')
-                {
-                    known.add_receiver(grant.from_range, TopicLog::new(broker, topic), row.range);
-                }
+                known.add_receiver(grant, row.range);
             }
         }
         Self { catalog, ..known }
     }
 
-    fn add_receiver(&mut self, from: u32, log: TopicLog, to: u32) {
-        let start = [&prefix_of(from)[..], log.start()].concat();
-        let topic =
-            self.topics.entry(start.into()).or_insert(GrantedTopic { log, receivers: Vec::new() });
+    fn add_receiver(&mut self, grant: &Grant, to: u32) {
+        let Some((name, log)) = grant.topic() else { return };
+        let streams_key = [&prefix_of(to)[..], log.streams_key()].concat();
+        self.never_streams.insert(streams_key.into(), name.clone());
+        let start = [&prefix_of(grant.from_range)[..], log.start()].concat();
+        let new = GrantedTopic { name: name.clone(), log, receivers: Vec::new() };
+        let topic = self.topics.entry(start.into()).or_insert(new);
         topic.receivers.push(to);
     }
 

@@ -5,7 +5,7 @@
 
 use crate::{
     NamespaceError, catalog,
-    survey::{Extent, Rows, Survey, has_key_prefix},
+    survey::{Extent, Rows, Survey, has_key_prefix, is_group_of},
     tables::{COMMON, Phase},
 };
 use outrigger_coordination::Registry;
@@ -13,7 +13,7 @@ use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_server::{
     Blocks,
-    ownership::{Dataset, Mobility, Owner},
+    ownership::{Dataset, Mobility, Owner, Ownership},
 };
 use std::collections::BTreeMap;
 
@@ -59,6 +59,17 @@ pub struct Plan {
     /// Each with its size and what becomes of it.
     pub datasets: BTreeMap<Dataset, (Extent, Action)>,
     pub(crate) was_in_use: bool,
+    /// The consumer groups of the shared datasets.
+    groups: BTreeMap<String, Users>,
+}
+
+/// Whose apps are known to use something: those of the new namespace, or of others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Users {
+    Own,
+    Others,
+    Both,
+    Nobody,
 }
 
 /// Who has used the common range.
@@ -87,20 +98,33 @@ impl Traces<'_> {
     }
 
     fn action_by_prefix(&self, prefix: &str) -> Action {
-        let have_it = |apps: &[AppName<'_>]| apps.iter().any(|app| has_key_prefix(*app, prefix));
-        match (have_it(&self.own), have_it(&self.others)) {
-            (true, false) => Action::Move,
-            (false, true) if self.are_complete => Action::Leave,
-            (_, true) => Action::Undecided,
-            (false, false) => self.action_for_any(),
+        match self.users(|app| has_key_prefix(app, prefix)) {
+            Users::Nobody => self.action_for_any(),
+            // `NAMESPACE.APP` needs no record of the other apps.
+            Users::Own if prefix.contains('.') => Action::Move,
+            users => self.action_for(users),
         }
     }
 
     fn action_for_any(&self) -> Action {
-        match (self.own.is_empty(), self.others.is_empty()) {
-            (false, true) => Action::Move,
-            (true, _) if self.are_complete => Action::Leave,
+        self.action_for(self.users(|_| true))
+    }
+
+    fn action_for(&self, users: Users) -> Action {
+        match users {
+            Users::Own if self.are_complete => Action::Move,
+            Users::Others | Users::Nobody if self.are_complete => Action::Leave,
             _ => Action::Undecided,
+        }
+    }
+
+    fn users(&self, uses_it: impl Fn(AppName<'_>) -> bool) -> Users {
+        let any = |apps: &[AppName<'_>]| apps.iter().any(|app| uses_it(*app));
+        match (any(&self.own), any(&self.others)) {
+            (true, true) => Users::Both,
+            (true, false) => Users::Own,
+            (false, true) => Users::Others,
+            (false, false) => Users::Nobody,
         }
     }
 }
@@ -147,6 +171,9 @@ impl Plan {
             if let Some(action) = traces.action(dataset, extent) {
                 plan.datasets.insert(dataset.clone(), (extent.clone(), action));
             }
+            for group in extent.groups.iter().filter(|_| is_shared(dataset)) {
+                plan.groups.insert(group.clone(), traces.users(|app| is_group_of(group, app.id())));
+            }
         }
         plan.apply(choices)?;
         // A new namespace that takes nothing needs no list of what the others have.
@@ -182,6 +209,15 @@ impl Plan {
     pub fn check(&self) -> Result<(), NamespaceError> {
         let mut with_payloads = BTreeMap::new();
         for (dataset, (extent, action)) in &self.datasets {
+            if *action == Action::Move
+                && let Some(group) =
+                    extent.groups.iter().find(|it| self.is_group(dataset, it, Users::Others))
+            {
+                return Err(NamespaceError::ForeignGroup {
+                    topic: dataset.to_string(),
+                    group: group.clone(),
+                });
+            }
             match (action, extent.mobility) {
                 (Action::Undecided, _) => return Err(NamespaceError::Undecided),
                 (Action::Move | Action::Copy, Mobility::Fixed) => {
@@ -200,7 +236,47 @@ impl Plan {
         Err(NamespaceError::PayloadsSplit(Vec::from_iter(with_payloads.into_keys()).join(", ")))
     }
 
+    fn is_group(&self, dataset: &Dataset, group: &str, of: Users) -> bool {
+        is_shared(dataset) && self.groups.get(group) == Some(&of)
+    }
+
+    /// Whether the new range gets `row`. A group that nobody reads there would hold its topic's events for ever.
+    pub(crate) fn takes(&self, row: &Ownership) -> bool {
+        let is_foreign =
+            row.group.as_ref().is_some_and(|it| self.is_group(&row.dataset, it, Users::Others));
+        row.mobility == Mobility::Annotation
+            || self.action(&row.dataset) != Action::Leave && !is_foreign
+    }
+
+    /// The names of the datasets and consumer groups that the common range loses.
+    pub(crate) fn departing(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (dataset, (extent, action)) in &self.datasets {
+            let own_groups =
+                extent.groups.iter().filter(|it| self.is_group(dataset, it, Users::Own));
+            match action {
+                Action::Move => names.push(dataset.to_string()),
+                Action::Copy => names.extend(own_groups.map(|it| dataset.name_of_group(it))),
+                Action::Leave | Action::Undecided => {}
+            }
+        }
+        names
+    }
+
     pub(crate) fn action(&self, dataset: &Dataset) -> Action {
         self.datasets.get(dataset).map_or(Action::Leave, |(_, action)| *action)
     }
+}
+
+#[test]
+fn without_a_complete_record_only_a_prefix_that_names_the_namespace_moves() {
+    let own = vec![AppName::new("trial", "shop")];
+    let mut traces = Traces { namespace: "trial", own, others: Vec::new(), are_complete: false };
+    let prefixes = ["shop", "any", "trial.shop"];
+    assert_eq!(
+        prefixes.map(|it| traces.action_by_prefix(it)),
+        [Action::Undecided, Action::Undecided, Action::Move]
+    );
+    traces.are_complete = true;
+    assert_eq!(prefixes.map(|it| traces.action_by_prefix(it)), [Action::Move; 3]);
 }

@@ -2,9 +2,10 @@
 
 use crate::{
     NamespaceError, catalog,
-    survey::{Extent, Rows, Survey, has_key_prefix},
+    survey::{Extent, Rows, Survey, has_key_prefix, is_group_of},
     tables::{COMMON, prefix_of},
 };
+use outrigger_coordination::Registry;
 use outrigger_kernel::AppName;
 use outrigger_keyspace::{CommitError, Entry, Level, Space, StoreFault, Transaction, Write};
 use outrigger_server::{
@@ -15,8 +16,6 @@ use std::collections::BTreeMap;
 
 /// How often the deletion of a page is tried while others write its rows.
 const ATTEMPTS_MAX: usize = 10;
-/// What follows the name of an app's consumer group in those of its triggers.
-const SUBGROUP: &str = "--";
 
 /// What becomes of a row when an app is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +24,8 @@ pub enum Fate {
     Deleted,
     /// Another app uses it too.
     Kept,
+    /// It is only named after the app, and the store cannot tell whether that of another namespace uses it. It is kept.
+    Unclear,
 }
 
 /// The removal of one app.
@@ -37,6 +38,8 @@ pub struct Removal<'a> {
     survey: Survey,
     /// The ids of the other apps of its range. One of another namespace may have the same.
     other_ids: Vec<String>,
+    /// Whether the app has run, and `other_ids` is complete.
+    is_certain: bool,
 }
 
 impl<'a> Removal<'a> {
@@ -59,7 +62,15 @@ impl<'a> Removal<'a> {
             .into_iter()
             .filter(|other| *other != app && range_of(other.namespace()) == Ok(range));
         let other_ids = others.map(|other| other.id().to_owned()).collect();
-        Ok(Self { store, blocks, app, range, survey, other_ids })
+        let knows_all_apps =
+            Registry::knows_all_apps(&*store.snapshot(Level::Linearizable).await?).await?;
+        let is_certain = range != COMMON || knows_all_apps && survey.apps().contains(&app);
+        Ok(Self { store, blocks, app, range, survey, other_ids, is_certain })
+    }
+
+    /// Takes the operator's word that what would be [unclear](Fate::Unclear) is this app's alone.
+    pub fn assume_sole_owner(&mut self) {
+        self.is_certain = true;
     }
 
     /// The range of the app.
@@ -71,21 +82,28 @@ impl<'a> Removal<'a> {
     /// `None` for a row that has nothing to do with the app.
     fn fate(&self, row: &Ownership) -> Option<Fate> {
         let is_app = |name: &String| AppName::from_storage_name(name) == self.app;
-        let is_shared = match (&row.dataset.owner, &row.group) {
-            (Owner::App(app), _) if is_app(app) => false,
+        let by_name = |is_shared| match (is_shared, self.is_certain) {
+            (true, _) => Fate::Kept,
+            (false, true) => Fate::Deleted,
+            (false, false) => Fate::Unclear,
+        };
+        Some(match (&row.dataset.owner, &row.group) {
+            (Owner::App(app), _) if is_app(app) => Fate::Deleted,
             (Owner::KeyPrefix(prefix), _) if has_key_prefix(self.app, prefix) => {
-                self.other_ids.contains(prefix)
+                by_name(self.other_ids.contains(prefix))
             }
             (Owner::Anyone, Some(group)) if is_group_of(group, self.app.id()) => {
-                self.other_ids.iter().any(|id| is_group_of(group, id))
+                by_name(self.other_ids.iter().any(|id| is_group_of(group, id)))
             }
-            _ if row.user.as_ref().is_some_and(is_app) => false,
+            _ if row.user.as_ref().is_some_and(is_app) => Fate::Deleted,
             _ => {
                 let users = &self.survey.0.get(&row.dataset)?.users;
-                users.iter().any(is_app).then_some(users.len() > 1)?
+                if !users.iter().any(is_app) {
+                    return None;
+                }
+                if users.len() > 1 || row.user.is_some() { Fate::Kept } else { Fate::Deleted }
             }
-        };
-        Some(if is_shared { Fate::Kept } else { Fate::Deleted })
+        })
     }
 
     /// What the app uses, by name.
@@ -99,7 +117,7 @@ impl<'a> Removal<'a> {
             for (entry, row) in page {
                 let Some(fate) = self.fate(&row) else { continue };
                 let name = match &row.group {
-                    Some(group) => format!("group {group} of {}", row.dataset),
+                    Some(group) => row.dataset.name_of_group(group),
                     None => row.dataset.to_string(),
                 };
                 found.entry((fate, name)).or_default().add(&entry);
@@ -118,10 +136,6 @@ impl<'a> Removal<'a> {
         })
         .await
     }
-}
-
-fn is_group_of(group: &str, app_id: &str) -> bool {
-    group.strip_prefix(app_id).is_some_and(|rest| rest.is_empty() || rest.starts_with(SUBGROUP))
 }
 
 /// Deletes the rows of `range` that are `chosen`, unless they have been written since.

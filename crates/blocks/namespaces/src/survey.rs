@@ -101,6 +101,7 @@ pub struct Extent {
     pub(crate) last_revision: u64,
     pub(crate) mobility: Mobility,
     pub(crate) users: BTreeSet<String>,
+    pub(crate) groups: BTreeSet<String>,
 }
 
 impl Extent {
@@ -135,6 +136,7 @@ impl Survey {
                 extent.add(&entry);
                 extent.mobility = extent.mobility.max(ownership.mobility);
                 extent.users.extend(ownership.user);
+                extent.groups.extend(ownership.group);
             }
         }
         Ok(Self(datasets))
@@ -188,6 +190,11 @@ impl Survey {
 /// Whether `app` has the key prefix `prefix` by default, or with `keyPrefix: namespace`.
 pub(crate) fn has_key_prefix(app: AppName<'_>, prefix: &str) -> bool {
     prefix == app.id() || prefix.split_once('.') == Some((app.namespace(), app.id()))
+}
+
+/// Whether `group` is named after the app `app_id`, as its own group and those of its triggers are by default.
+pub(crate) fn is_group_of(group: &str, app_id: &str) -> bool {
+    group.strip_prefix(app_id).is_some_and(|rest| rest.is_empty() || rest.starts_with("--"))
 }
 
 fn dataset_usage(dataset: &Dataset, extent: &Extent, before: &Usage) -> DatasetUsage {

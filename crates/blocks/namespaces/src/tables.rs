@@ -1,4 +1,4 @@
-//! The tables of this crate, all in the common range. It owns the table numbers `0x1400` to `0x14ff`, and all keys that begin with `0xfe`.
+//! The tables of this crate, all but the last in the common range. It owns the table numbers `0x1400` to `0x14ff`, and all keys that begin with `0xfe`.
 //!
 //! | number | key | value |
 //! |---|---|---|
@@ -7,8 +7,10 @@
 //! | `0x1402` | range | [`Usage`] |
 //! | `0x1403` | | nothing: `outrigger compact` asks to erase what was deleted before this row was written |
 //! | `0x1404` | address of a node | [`ErasureReport`] |
+//! | `0x1405` | `PUBSUB/TOPIC` | counter, in the range that receives a granted topic: the events that were not copied |
 
 use bytes::Bytes;
+use outrigger_events::TopicLog;
 use outrigger_keyspace::{KeyRange, KeyTuple, Level, Record, Space, StoreFault, Table};
 
 pub(crate) const NAMESPACES: Table<(String,), Namespace> = Table::new(0x1400);
@@ -16,6 +18,7 @@ pub(crate) const LAST_RANGE: Table<(), u32> = Table::new(0x1401);
 pub(crate) const USAGE: Table<(u32,), Usage> = Table::new(0x1402);
 pub(crate) const ERASURE_REQUEST: Table<(), ()> = Table::new(0x1403);
 pub(crate) const ERASURE_REPORTS: Table<(String,), ErasureReport> = Table::new(0x1404);
+pub(crate) const MISSED: Table<(String,), ()> = Table::new(0x1405);
 
 /// The number that stands for the common range. Other numbers are never used twice, which fences the runtimes of a deleted range.
 pub const COMMON: u32 = 0;
@@ -124,7 +127,7 @@ pub struct Originals {
     /// The revision of the copy. Later rows are those of other namespaces.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    /// The names of their datasets.
+    /// The names of their datasets, or of their consumer groups.
     #[prost(string, repeated, tag = "2")]
     pub datasets: Vec<String>,
 }
@@ -161,6 +164,13 @@ pub enum Granted {
 pub const EVERY_APP: &str = "*";
 
 impl Grant {
+    /// The name and the log of the topic that it shares, if it is about one.
+    pub(crate) fn topic(&self) -> Option<(&String, TopicLog)> {
+        let Some(Granted::Topic(name)) = &self.granted else { return None };
+        let (broker, topic) = name.split_once('/')?;
+        Some((name, TopicLog::new(broker, topic)))
+    }
+
     /// The calls that it allows, if it is about calls.
     #[must_use]
     pub fn calls(&self) -> Option<outrigger_calls::CallGrant> {

@@ -60,22 +60,22 @@ async fn fill_from_common(
     if total == 0 {
         return Ok(Filled { was_in_use: plan.was_in_use, originals: None });
     }
-    let is_taken = |row: &Ownership| {
-        row.mobility == Mobility::Annotation || plan.action(&row.dataset) != Action::Leave
-    };
+    let is_taken = |row: &Ownership| plan.takes(row);
     let source = Rows::at(Arc::clone(&rows.snapshot), COMMON, blocks);
     copy(source, &store.under(prefix_of(range)), is_taken, |done| progress(done, total)).await?;
 
     let revision = rows.snapshot.revision();
     let now = Survey::of(store, COMMON, blocks).await?;
-    let is_moved = |dataset| plan.action(dataset) == Action::Move;
-    if let Some((dataset, _)) =
-        now.0.iter().find(|(dataset, extent)| is_moved(*dataset) && extent.last_revision > revision)
-    {
-        return Err(NamespaceError::InUse(dataset.to_string()));
+    for (dataset, (copied, _)) in plan.datasets.iter().filter(|(_, (_, it))| *it == Action::Move) {
+        let extent = now.0.get(dataset).cloned().unwrap_or_default();
+        // Topics are trimmed by any runtime. But a key of state that is gone was deleted by an app, and must not come back.
+        let has_lost_rows =
+            dataset.kind == "state" && extent.permanent_bytes < copied.permanent_bytes;
+        if extent.last_revision > revision || has_lost_rows {
+            return Err(NamespaceError::InUse(dataset.to_string()));
+        }
     }
-    let datasets =
-        plan.datasets.keys().filter(|it| is_moved(*it)).map(ToString::to_string).collect();
+    let datasets = plan.departing();
     Ok(Filled { was_in_use: plan.was_in_use, originals: Some(Originals { revision, datasets }) })
 }
 
@@ -92,7 +92,9 @@ pub async fn delete_originals(
     let Some(Originals { revision, datasets }) = namespace.originals else { return Ok(()) };
     let datasets = BTreeSet::from_iter(datasets);
     let has_moved = |entry: &Entry, row: &Ownership| {
-        entry.value.revision <= revision && datasets.contains(&row.dataset.to_string())
+        let group = row.group.as_ref().map(|it| row.dataset.name_of_group(it));
+        let mut names = group.into_iter().chain([row.dataset.to_string()]);
+        entry.value.revision <= revision && names.any(|it| datasets.contains(&it))
     };
     delete_rows(store, COMMON, blocks, has_moved).await?;
     Survey::of(store, namespace.range, blocks).await?.record(store, namespace.range).await?;
@@ -114,22 +116,26 @@ pub async fn restore(
     let source = saved.own_range(name)?;
     let current = catalog::get(store, name).await?;
     if current.phase() != Phase::Deleted {
-        current.own_range(name)?;
+        let present = Survey::of(store, current.own_range(name)?, blocks).await?;
+        if let Some(dataset) = replicated(&present).next() {
+            return Err(NamespaceError::Replicated(dataset));
+        }
     }
     let survey = Survey::of(backup, source, blocks).await?;
     let total = survey.bytes();
     let range = catalog::begin_range(store, name, current.range).await?;
     let target = store.under(prefix_of(range));
     let filling = async {
-        let is_data =
-            |row: &Ownership| row.dataset.owner != Owner::Store && row.mobility != Mobility::Fixed;
+        // Revoked tokens and keys stay revoked, and the audit trail stays whole.
+        let is_current = |row: &Ownership| {
+            row.dataset.owner == Owner::Store || row.mobility == Mobility::Credentials
+        };
+        let is_data = |row: &Ownership| !is_current(row) && row.mobility != Mobility::Fixed;
         copy(Rows::of(backup, source, blocks).await?, &target, is_data, |done| {
             progress(done, total)
         })
         .await?;
         if current.phase() == Phase::Isolated {
-            // Revoked console tokens stay revoked, and the audit trail stays whole.
-            let is_current = |row: &Ownership| row.dataset.owner == Owner::Store;
             copy(Rows::of(store, current.range, blocks).await?, &target, is_current, drop).await?;
         }
         survey.record(store, range).await?;
@@ -138,8 +144,12 @@ pub async fn restore(
     let filled = filling.await;
     catalog::end_range(store, name, range, filled.as_ref().ok()).await?;
     filled?;
+    Ok(replicated(&survey).collect())
+}
+
+fn replicated(survey: &Survey) -> impl Iterator<Item = String> {
     let fixed = survey.0.iter().filter(|(_, extent)| extent.mobility == Mobility::Fixed);
-    Ok(fixed.map(|(dataset, _)| dataset.to_string()).collect())
+    fixed.map(|(dataset, _)| dataset.to_string())
 }
 
 async fn copy(

@@ -4,6 +4,7 @@ use crate::{
     KEY_SEPARATOR, StoredKey,
     tables::{COUNTERS, ENTRIES, INVALIDATIONS, MARKS, Tail},
 };
+use outrigger_kernel::AppName;
 use outrigger_server::ownership::{Owned, Owner, Ownership, StoredRow};
 
 pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
@@ -13,7 +14,12 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
         return Ok(of_key(first, &key));
     }
     if row.table == MARKS.number() {
-        return Ok(Ownership::new("semantic-locks", first.clone(), Owner::namespace_of(&first)));
+        let mut ownership =
+            Ownership::new("semantic-locks", first.clone(), Owner::namespace_of(&first));
+        let namespace = AppName::from_storage_name(&first).namespace();
+        ownership.user =
+            Some(AppName::new(namespace, &MARKS.decode(row.value.clone())?.app).storage_name());
+        return Ok(ownership);
     }
     if row.table == INVALIDATIONS.number() {
         return Ok(Ownership::of_store());

@@ -96,7 +96,7 @@ impl Directory {
 
 pub(super) fn without_grant(callers: &str, app: AppName<'_>) -> CallError {
     CallError::Forbidden(Refusal {
-        caller: format!("the namespace {},", namespace_or_default(callers)),
+        caller: format!("the apps of the namespace {},", namespace_or_default(callers)),
         operation: format!("a call to {}, which needs `outrigger namespace grant`", app.address()),
     })
 }

@@ -12,7 +12,7 @@ pub use profile::{Profile, ProfileError};
 
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{
-    Direction, KeyRange, Level, Page, Snapshot, Space, StoreFault, TransactError, Tx, Watch,
+    Direction, KeyRange, Level, Page, Snapshot, Space, StoreFault, TransactError, Tx, Watch, Write,
 };
 use std::{collections::BTreeMap, time::Duration};
 use tables::{APPS, AppRow, INSTANCES, InstanceRow, KNOWN_APPS, STARTS, StartsRow, watched_range};
@@ -238,6 +238,14 @@ impl Registry {
     #[must_use]
     pub fn known_app(key: &[u8]) -> Option<(String, String)> {
         KNOWN_APPS.decode_key(key).ok()
+    }
+
+    /// The namespace of the app that `write` registers, if it does.
+    #[must_use]
+    pub fn registered_namespace(write: &Write) -> Option<String> {
+        let Write::Put { key, .. } = write else { return None };
+        let (_instance, namespace, _id) = APPS.decode_key(key).ok()?;
+        Some(namespace)
     }
 
     /// The keys that [`Self::processes`] and [`Self::watch`] read.

@@ -30,7 +30,7 @@ impl Eraser {
     }
 
     pub(crate) fn progress(&self, log: &History) -> Erasure {
-        if log.has_erased() {
+        if log.holds_erased_data() {
             Erasure::InLog
         } else if *self.stage() == Stage::Done {
             Erasure::Done

@@ -33,9 +33,9 @@ impl History {
         self.segment_pool.begin_erasure();
     }
 
-    /// See [`SegmentPool::has_erased`].
-    pub(crate) fn has_erased(&self) -> bool {
-        self.segment_pool.has_erased()
+    /// See [`SegmentPool::holds_erased_data`].
+    pub(crate) fn holds_erased_data(&self) -> bool {
+        self.segment_pool.holds_erased_data()
     }
 
     /// Reads the plans from `from` to `to`, both positions where a frame ended or the log began.

@@ -302,7 +302,7 @@ impl SegmentPool {
     }
 
     /// Whether such a segment is left.
-    pub(crate) fn has_erased(&self) -> bool {
+    pub(crate) fn holds_erased_data(&self) -> bool {
         self.starts_erased(&lock(&self.state))
     }
 

@@ -105,7 +105,12 @@ pub(super) async fn open(
             return Err(error.into());
         }
     };
-    let files = NodeFiles { node: Arc::clone(&node), address: file.address.clone(), id };
+    let files = NodeFiles {
+        node: Arc::clone(&node),
+        address: file.address.clone(),
+        id,
+        folder: folder.to_owned(),
+    };
     let engine = governed(as_engine(&node, closes_port), Some(Box::new(files)), world);
     let store = StoreServer::new(
         folder,

@@ -10,7 +10,10 @@ use outrigger_namespaces::{
     Governor,
     erasure::{self, Storage},
 };
-use std::sync::Arc;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 use tokio_util::sync::CancellationToken;
 
 /// Puts a [`Governor`] before an engine. If the engine has `files`, they are erased on request.
@@ -37,7 +40,10 @@ pub(crate) fn governed(
 }
 
 /// The files of a store on one host.
-pub(super) struct LocalFiles(pub(super) Arc<Local>);
+pub(super) struct LocalFiles {
+    pub(super) engine: Arc<Local>,
+    pub(super) folder: PathBuf,
+}
 
 impl Storage for LocalFiles {
     fn address(&self) -> String {
@@ -48,16 +54,20 @@ impl Storage for LocalFiles {
         Vec::new()
     }
 
+    fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     fn id(&self) -> u64 {
-        self.0.id()
+        self.engine.id()
     }
 
     fn begin(&self, revision: u64) {
-        self.0.begin_erasure(revision);
+        self.engine.begin_erasure(revision);
     }
 
     fn step(&self) -> Erasure {
-        self.0.continue_erasure()
+        self.engine.continue_erasure()
     }
 }
 
@@ -66,6 +76,7 @@ pub(crate) struct NodeFiles {
     pub(crate) node: Arc<Cluster>,
     pub(crate) address: String,
     pub(crate) id: u64,
+    pub(crate) folder: PathBuf,
 }
 
 impl Storage for NodeFiles {
@@ -75,6 +86,10 @@ impl Storage for NodeFiles {
 
     fn nodes(&self) -> Vec<String> {
         self.node.members().into_iter().map(|member| member.address).collect()
+    }
+
+    fn folder(&self) -> &Path {
+        &self.folder
     }
 
     fn id(&self) -> u64 {

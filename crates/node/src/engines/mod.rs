@@ -486,7 +486,8 @@ fn open_folder(
     let local = Local::open(folder, filtered, options.clone()).map_err(refused)?;
     slot().local = Arc::downgrade(&local);
     let (failing, closed) = (Arc::clone(&local), Arc::clone(&local));
-    let files = Box::new(governed::LocalFiles(Arc::clone(&local)));
+    let files =
+        Box::new(governed::LocalFiles { engine: Arc::clone(&local), folder: folder.to_owned() });
     let engine = Engine {
         engine: local,
         failure: Box::pin(async move { failing.failure().await }),

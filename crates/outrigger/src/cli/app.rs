@@ -36,6 +36,9 @@ struct DeleteArgs {
     /// Only list what would be deleted.
     #[arg(long)]
     dry_run: bool,
+    /// Also delete what is listed as unclear: no app with this id in another namespace has used the store.
+    #[arg(long)]
+    sole_owner: bool,
     /// Confirm the deletion.
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
@@ -53,7 +56,10 @@ pub(super) async fn run(args: AppArgs, context: Context) -> Outcome {
 
 async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome {
     let app = AppName::parse(args.app.trim(), DEFAULT_NAMESPACE);
-    let removal = Removal::prepare(store, &BLOCKS, app).await?;
+    let mut removal = Removal::prepare(store, &BLOCKS, app).await?;
+    if args.sole_owner {
+        removal.assume_sole_owner();
+    }
     let found = removal.list().await.map_err(store_failed)?;
     if found.is_empty() {
         return Err(Failure::new(
@@ -67,6 +73,7 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
         let action = match fate {
             Fate::Deleted => "delete",
             Fate::Kept => "keep: another app uses it",
+            Fate::Unclear => "keep: its owner is unclear; see --sole-owner",
         };
         (dataset.clone(), extent, action)
     });

@@ -13,6 +13,7 @@ use outrigger_command::{
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
 use outrigger_namespaces::erasure;
+use outrigger_node::BLOCKS;
 use outrigger_resources::spellings;
 use serde_json::json;
 use std::{process::ExitCode, time::Duration};
@@ -41,7 +42,7 @@ pub(super) async fn run(args: CompactArgs, context: Context) -> Outcome {
 async fn compact(args: &CompactArgs, store: &Space, context: &Context) -> Outcome {
     args.common.data.check_upgraded(store, context).await?;
     audit(store, "Compact", context).await;
-    let request = erasure::request(store).await?;
+    let request = erasure::request(store, &BLOCKS).await?;
     if args.common.data.held_database(context)?.is_some() {
         return Err(Failure::new(
             "OUTR-0049",

@@ -62,13 +62,14 @@ impl StopTarget<'_> {
 
 pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     let names: Vec<&String> = args.words.iter().chain(&args.apps).collect();
+    let mut chosen = Vec::new();
     for name in &names {
         match find(&context, name) {
             // Scripts for Dapr's CLI clean up with this command, whether the app still runs or not.
             Err(_) if context.name == ProgramName::Dapr => {
                 output::note(&format!("no app called {name:?} is running here"));
             }
-            found => drop(found?),
+            found => chosen.push(found?),
         }
     }
     let running = context.running();
@@ -79,7 +80,7 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     let mut targets = Vec::new();
     for runtime in &running {
         let whole = args.all || (file.is_some() && runtime.run_file == file);
-        let named = |app: &&RunningApp| whole || names.iter().any(|name| app.is_called(name));
+        let named = |app: &&RunningApp| whole || chosen.iter().any(|it| app.is_same_app(it));
         let apps: Vec<&RunningApp> = runtime.apps.iter().filter(named).collect();
         if !apps.is_empty() {
             targets.push(StopTarget { runtime, apps });

@@ -60,9 +60,10 @@ fn selected(args: &TargetArgs, context: &Context) -> Result<(Running, RunningApp
     let TargetArgs { app_id, port } = args;
     let socket = port.sockets.as_ref().map(|folder| target::socket(folder, app_id.as_deref()));
     let socket = socket.transpose()?.map(|path| path.canonicalize().unwrap_or(path));
+    let named = app_id.as_ref().and_then(|id| target::find(context, id).ok());
     let is_selected = |app: &&RunningApp| match (&socket, app_id) {
         (Some(_), _) => app.http_socket == socket,
-        (None, Some(id)) => app.is_called(id),
+        (None, Some(_)) => named.as_ref().is_some_and(|it| app.is_same_app(it)),
         (None, None) => port.http_port.is_none_or(|port| app.http_port == port),
     };
     for runtime in context.running() {

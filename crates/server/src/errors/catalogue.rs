@@ -82,7 +82,7 @@ catalogue! {
     DIRECT_INVOKE_UNKNOWN = "ERR_DIRECT_INVOKE", "", 500, Internal,
         "Check the app's id, and whether the app was started.";
     DIRECT_INVOKE_FORBIDDEN = "ERR_DIRECT_INVOKE", "", 403, PermissionDenied,
-        "Allow the call in the accessControl of the called app's configuration.";
+        "Allow the call in the accessControl of the called app's configuration, or between namespaces by a grant.";
     DIRECT_INVOKE_INVALID = "ERR_DIRECT_INVOKE", "", 400, InvalidArgument,
         "";
     DIRECT_INVOKE_TIMEOUT = "ERR_DIRECT_INVOKE", "", 504, DeadlineExceeded,

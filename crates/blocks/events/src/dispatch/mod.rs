@@ -61,6 +61,7 @@ use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Mono, sandbox::schedule_time};
 use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
+    accepted::continuing,
 };
 use outrigger_work::Pauses;
 use std::{
@@ -484,22 +485,24 @@ async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBoo
     let mut pauses = SAVE_PAUSES;
     loop {
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-        let error = match space.transact(deadline, |tx| write_as_holder(tx, &claimed, &plan)).await
-        {
-            Ok(((), committed)) => {
-                failing.store(false, Ordering::Relaxed);
-                return Saved::At(committed.revision);
-            }
-            Err(TransactError::Refused(NotHolder)) => return Saved::Superseded,
-            Err(TransactError::Commit(CommitError::Full(_))) if !plan.makes_room => {
-                return Saved::NoRoom;
-            }
-            Err(TransactError::Commit(error)) if exceeds_limit(&error) => {
-                tracing::error!(%error, "verdicts exceed a limit of the store");
-                return Saved::TooLarge;
-            }
-            Err(error) => error,
-        };
+        let error =
+            match continuing(space.transact(deadline, |tx| write_as_holder(tx, &claimed, &plan)))
+                .await
+            {
+                Ok(((), committed)) => {
+                    failing.store(false, Ordering::Relaxed);
+                    return Saved::At(committed.revision);
+                }
+                Err(TransactError::Refused(NotHolder)) => return Saved::Superseded,
+                Err(TransactError::Commit(CommitError::Full(_))) if !plan.makes_room => {
+                    return Saved::NoRoom;
+                }
+                Err(TransactError::Commit(error)) if exceeds_limit(&error) => {
+                    tracing::error!(%error, "verdicts exceed a limit of the store");
+                    return Saved::TooLarge;
+                }
+                Err(error) => error,
+            };
         if !failing.swap(true, Ordering::Relaxed) {
             tracing::warn!(%error, "verdicts could not be committed; trying again");
         }

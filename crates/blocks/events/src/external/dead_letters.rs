@@ -18,7 +18,7 @@ use crate::{
     relay::REFUSED,
 };
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_keyspace::Space;
+use outrigger_keyspace::{Space, accepted::continuing};
 use outrigger_work::RETRY_DELAY;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -163,7 +163,7 @@ impl Copies {
         let namespace = self.broker.shared.settings.copies_of.clone();
         letter.metadata.extend(namespace.map(|namespace| (NAMESPACE.to_owned(), namespace)));
         let due = Deadline::after(&**self.space().world(), STORED_WITHIN);
-        self.broker.publish(topic, vec![letter], due).await.map(drop)
+        continuing(self.broker.publish(topic, vec![letter], due)).await.map(drop)
     }
 
     /// Keeps a copy of `letter`. While the store is away, the copy waits in memory and the caller goes on. The other

@@ -2,13 +2,14 @@
 
 use super::{NamespaceStatus, Store};
 use crate::{
-    catalog,
+    catalog::{self, Catalog},
     survey::last_usage,
-    tables::{DatasetUsage, Phase},
+    tables::{DatasetUsage, MISSED, Namespace, Phase, prefix_of},
 };
 use outrigger_command::output::size;
+use outrigger_coordination::Registry;
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, non_default_namespace};
-use outrigger_keyspace::StoreFault;
+use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_server::{
     Host,
     metrics::{Declared, Sample},
@@ -92,16 +93,54 @@ pub(crate) async fn all(host: &Arc<Host>, apps: &Apps) -> Result<Vec<ListedProbl
     problems.extend(of_usage(&NamespaceStatus::of(host).await?));
     if host.name().is_in(DEFAULT_NAMESPACE) {
         problems.extend(of_catalog(host).await?);
+    } else if let Some(Store(store)) = host.part().get() {
+        let name = host.name().namespace();
+        problems.extend(missed_events(store, name, &catalog::get(store, name).await?).await?);
     }
     Ok(problems)
+}
+
+/// The granted topics of which `namespace`, which is called `name`, has not got every event.
+async fn missed_events(
+    store: &Space,
+    name: &str,
+    namespace: &Namespace,
+) -> Result<Vec<ListedProblem>, StoreFault> {
+    let mut problems = Vec::new();
+    for grant in namespace.grants.iter().filter(|it| it.to == name) {
+        let Some((topic, _)) = grant.topic() else { continue };
+        let snapshot =
+            store.under(prefix_of(namespace.range)).snapshot(Level::Linearizable).await?;
+        let Some(counter) = snapshot.get(&MISSED.key(&(topic.clone(),))).await? else { continue };
+        let count = counter.bytes.first_chunk().copied().map_or(0, i64::from_le_bytes);
+        let what = format!("the namespace {name} has missed {count} of the events of {topic}");
+        problems.push(ListedProblem::new(Severity::Error, "granted-events-missed", "", what)
+            .cause("it was far beyond its quota, or they had claim checks. Repeating the grant clears this")
+            .next(command_line("namespace show", &[name], None)));
+    }
+    Ok(problems)
+}
+
+/// Quotas and granted topics are applied by whichever runtime holds the store.
+async fn earlier_release(store: &Space, catalog: &Catalog) -> Option<ListedProblem> {
+    catalog.values().find(|it| it.phase() == Phase::Isolated)?;
+    let earlier = Registry::new(store.clone()).without_isolation().await.ok()?;
+    let what = format!(
+        "the store has isolated namespaces, but the release of {} of its runtimes does not know them",
+        earlier.len()
+    );
+    let problem = ListedProblem::new(Severity::Error, "namespace-ignored", "", what)
+        .cause("a node of that release applies no quotas, and copies no events of granted topics. Upgrade them");
+    (!earlier.is_empty()).then_some(problem)
 }
 
 /// The problems of all created namespaces, for the operator of the store.
 async fn of_catalog(host: &Arc<Host>) -> Result<Vec<ListedProblem>, StoreFault> {
     let Some(Store(store)) = host.part().get() else { return Ok(Vec::new()) };
-    let in_common_range = running_apps(host);
-    let mut problems = Vec::new();
-    for (name, namespace) in catalog::all(store).await? {
+    let catalog = catalog::all(store).await?;
+    let mut problems = Vec::from_iter(earlier_release(store, &catalog).await);
+    for (name, namespace) in catalog {
+        problems.extend(missed_events(store, &name, &namespace).await?);
         if namespace.phase() == Phase::Creating || namespace.originals.is_some() {
             let what = format!("the creation of the namespace {name} has not ended");
             problems.push(
@@ -111,16 +150,6 @@ async fn of_catalog(host: &Arc<Host>) -> Result<Vec<ListedProblem>, StoreFault> 
         }
         if namespace.phase() != Phase::Isolated {
             continue;
-        }
-        for app in in_common_range.iter().filter(|app| AppName::from_storage_name(app).is_in(&name))
-        {
-            let what = format!(
-                "{app} runs outside the isolated namespace {name}, and does not see its data"
-            );
-            problems.push(
-                ListedProblem::new(Severity::Error, "namespace-ignored", "", what)
-                    .cause("its runtime is of an earlier release"),
-            );
         }
         let usage = last_usage(store, namespace.range).await?;
         problems.extend(of_usage(&NamespaceStatus::new(&name, namespace, usage)));

@@ -1,39 +1,56 @@
 //! [`Governor`]: stands before the engine, where the commits of all runtimes pass.
 //!
 //! It refuses commits to ranges that no longer exist, applies quotas, and adds to a commit the copies of events whose topic is granted.
-//! So a granted event reaches the other namespace exactly when it is published, with no relay that could lag or fail.
 
+mod copies;
 mod meter;
 mod rate;
 
 use crate::{
-    CatalogFollower,
+    CatalogFollower, NamespaceError,
     follower::Known,
-    tables::{COMMON, prefix_of, split_key},
+    tables::{COMMON, Phase, split_key},
 };
 use bytes::Bytes;
 use meter::Meter;
 use outrigger_command::output;
+use outrigger_coordination::Registry;
 use outrigger_events::TopicLog;
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, DEFAULT_NAMESPACE, Wall, namespace_or_default};
 use outrigger_keyspace::{
     CommitError, CommitId, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot,
-    Space, Status, StoreFault, Transaction, Watch, Write,
+    Space, Status, StoreFault, Transaction, Watch, Write, accepted,
 };
 use outrigger_server::{Block, Blocks};
 use rate::Pacer;
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     path::Path,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
 
-/// Work in progress may pass the quota by as much again, and by at least this. Beyond that only deletes are accepted.
+/// Work in progress may pass the quota by as much again, and by at least this.
 const RESERVE_BYTES_MIN: u64 = 16 << 20;
 /// Keeps clients that retry at once from making refusals a flood of their own.
 const REFUSAL_DELAY: Duration = Duration::from_millis(100);
+
+/// What a commit is made for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Request,
+    /// See [`accepted`].
+    AcceptedWork,
+}
+
+impl Origin {
+    /// Takes the mark off `transaction`, if it has one.
+    fn take_from(transaction: &mut Transaction) -> Self {
+        let is_mark = |write: &mut Write| matches!(write, Write::Delete { key } if split_key(key).1 == accepted::MARK);
+        transaction.writes.pop_if(is_mark).map_or(Self::Request, |_| Self::AcceptedWork)
+    }
+}
 
 /// What one range has used.
 #[derive(Debug)]
@@ -42,6 +59,22 @@ struct Account {
     commits: Mutex<Pacer>,
     /// For commits that make room, such as acknowledgements and renewals of leases. They must not queue behind a flood.
     upkeep: Mutex<Pacer>,
+    /// The size at which the range was first found beyond its reserve. A lowered quota can put it far beyond.
+    overdrawn_at: Mutex<Option<u64>>,
+}
+
+impl Account {
+    /// Beyond the reserve, only commits that make room are accepted. A bound host can claim that of any, so they too have a limit.
+    async fn has_reserve(&self, quota: u64, makes_room: bool) -> bool {
+        let limit = quota.saturating_add(reserve(quota));
+        let bytes = self.meter.bytes_against(limit).await;
+        let mut overdrawn_at = self.overdrawn_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if bytes < limit {
+            *overdrawn_at = None;
+            return true;
+        }
+        makes_room && bytes < overdrawn_at.get_or_insert(bytes).saturating_add(reserve(quota))
+    }
 }
 
 /// An engine under the rules of its namespaces.
@@ -76,7 +109,12 @@ impl Governor {
         let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || {
             let meter = Meter::new(range, Arc::clone(&self.catalog), self.blocks);
-            Arc::new(Account { meter, commits: Mutex::default(), upkeep: Mutex::default() })
+            Arc::new(Account {
+                meter,
+                commits: Mutex::default(),
+                upkeep: Mutex::default(),
+                overdrawn_at: Mutex::default(),
+            })
         };
         Arc::clone(accounts.entry(range).or_insert_with(new))
     }
@@ -92,6 +130,7 @@ impl Governor {
         known: &Known,
         range: u32,
         transaction: &Transaction,
+        origin: Origin,
     ) -> Result<(), CommitError> {
         let Some((name, namespace)) = known.namespace_of(range) else {
             return Err(CommitError::Unavailable(
@@ -106,14 +145,17 @@ impl Governor {
         if let Some(quota) = namespace.bytes_max
             && bytes > 0
         {
-            let is_full =
-                !transaction.makes_room && account.meter.bytes_against(quota).await >= quota;
+            let is_full = origin == Origin::Request
+                && !transaction.makes_room
+                && account.meter.bytes_against(quota).await >= quota;
             if is_full
                 && Box::pin(self.is_intake(transaction)).await.map_err(CommitError::unreadable)?
             {
                 return Err(over_quota(name, quota));
             }
-            check_reserve(&account, name, quota).await?;
+            if !account.has_reserve(quota, transaction.makes_room).await {
+                return Err(over_quota(name, quota));
+            }
         }
         if let Some(rate) = namespace.commit_rate_max {
             let world = self.catalog.store.world();
@@ -165,55 +207,24 @@ impl Governor {
                 .all(Option::is_none))
     }
 
-    /// The copies come last, so the stamps of the other writes stay as their sender expects them.
-    async fn add_copies(
-        &self,
-        known: &Known,
-        transaction: &mut Transaction,
-    ) -> Result<(), CommitError> {
-        let mut events = BTreeMap::<&Bytes, Vec<Bytes>>::new();
-        for write in &transaction.writes {
-            if let Write::PutStamped { prefix, value, .. } = write
-                && let Some((start, _)) = known.topics.get_key_value(prefix)
-            {
-                events.entry(start).or_default().push(value.clone());
-            }
-        }
-        for (start, events) in events {
-            let topic = &known.topics[start];
-            let copies = topic.log.copies(events)?;
-            for range in &topic.receivers {
-                if let Some((name, receiver)) = known.namespace_of(*range) {
-                    let account = self.account(*range);
-                    if let Some(quota) = receiver.bytes_max {
-                        check_reserve(&account, name, quota).await?;
-                    }
-                    account.meter.note(added_bytes(&copies));
-                }
-                let prefix = prefix_of(*range);
-                for mut copy in copies.clone() {
-                    copy.add_prefix(&prefix);
-                    transaction.writes.push(copy);
-                }
-            }
-        }
-        Ok(())
-    }
-
     async fn commit_in(
         &self,
         range: u32,
         mut transaction: Transaction,
+        origin: Origin,
     ) -> Result<Committed, CommitError> {
         let known = self
             .catalog
             .get(|it| range == COMMON || it.namespace_of(range).is_some())
             .await
             .map_err(CommitError::unreadable)?;
-        let mut admitted =
-            if range == COMMON { Ok(()) } else { self.admit(&known, range, &transaction).await };
+        let mut admitted = if range == COMMON {
+            check_registrations(&known, &transaction)
+        } else {
+            self.admit(&known, range, &transaction, origin).await
+        };
         if admitted.is_ok() && !known.topics.is_empty() {
-            admitted = Box::pin(self.add_copies(&known, &mut transaction)).await;
+            admitted = Box::pin(self.add_copies(&known, &mut transaction, origin)).await;
         }
         match admitted {
             Ok(()) => self.engine().commit(transaction).await,
@@ -245,13 +256,26 @@ impl Governor {
     }
 }
 
-async fn check_reserve(account: &Account, name: &str, quota: u64) -> Result<(), CommitError> {
-    let limit = quota.saturating_add(quota.max(RESERVE_BYTES_MIN));
-    if account.meter.bytes_against(limit).await < limit {
-        Ok(())
-    } else {
-        Err(over_quota(name, quota))
-    }
+fn reserve(quota: u64) -> u64 {
+    quota.max(RESERVE_BYTES_MIN)
+}
+
+/// The namespaces, other than the default one, whose apps `transaction` registers in the common range.
+fn registered_namespaces(transaction: &Transaction) -> impl Iterator<Item = String> {
+    transaction
+        .writes
+        .iter()
+        .filter_map(Registry::registered_namespace)
+        .filter(|it| namespace_or_default(it) != DEFAULT_NAMESPACE)
+}
+
+/// A release that knows no isolation would run the apps of an isolated namespace without their data.
+fn check_registrations(known: &Known, transaction: &Transaction) -> Result<(), CommitError> {
+    let is_isolated =
+        |name: &String| known.catalog.get(name).is_some_and(|it| it.phase() == Phase::Isolated);
+    registered_namespaces(transaction)
+        .find(is_isolated)
+        .map_or(Ok(()), |name| Err(NamespaceError::Ignored(name).into_refusal()))
 }
 
 fn over_quota(name: &str, quota: u64) -> CommitError {
@@ -279,16 +303,22 @@ impl KeySpace for Governor {
         self.engine().snapshot(level)
     }
 
-    fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
+    fn commit(
+        &self,
+        mut transaction: Transaction,
+    ) -> BoxFuture<'_, Result<Committed, CommitError>> {
+        let origin = Origin::take_from(&mut transaction);
         // Only changes of the catalog span several ranges, and they begin in the common one.
         let range = transaction.writes.first().map_or(COMMON, |first| split_key(first.start()).0);
         if range == COMMON {
             self.common.note(0);
-            if !self.may_need_copies(&transaction) {
+            if !self.may_need_copies(&transaction)
+                && registered_namespaces(&transaction).next().is_none()
+            {
                 return self.engine().commit(transaction);
             }
         }
-        Box::pin(self.commit_in(range, transaction))
+        Box::pin(self.commit_in(range, transaction, origin))
     }
 
     fn watch(&self, range: KeyRange) -> Watch {

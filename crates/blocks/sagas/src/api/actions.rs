@@ -13,7 +13,7 @@ use futures_util::future::select_all;
 use http::Method;
 use outrigger_events::{NewMessage, api::Topic};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
-use outrigger_keyspace::KeyRange;
+use outrigger_keyspace::{KeyRange, accepted::continuing};
 use outrigger_proto::workflows::TraceContext;
 use outrigger_resources::{json::Json, saga::TopicName};
 use outrigger_schemas::Checker;
@@ -138,7 +138,7 @@ async fn publish(
         event.metadata.remove(names::MESSAGE_ID);
         event.metadata.insert(outrigger_events::REPEATS.to_owned(), "true".to_owned());
     }
-    let published = topic.publish(event, &trace, attempt.deadline).await;
+    let published = continuing(topic.publish(event, &trace, attempt.deadline)).await;
     published.map(|()| Json::NULL).map_err(|fault| {
         let kind = match fault.effect() {
             Some(Effect::Unknown) => Kind::Failed,

@@ -5,7 +5,7 @@ use crate::facts::parsed;
 use futures_util::future::join_all;
 use outrigger_events::api::Topic;
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{KeyRange, Level, Space, Stamp, StoreFault, Write};
+use outrigger_keyspace::{KeyRange, Level, Space, Stamp, StoreFault, Write, accepted::continuing};
 use outrigger_resources::json::Json;
 use outrigger_server::{
     Host,
@@ -104,7 +104,7 @@ async fn serve(host: Arc<Host>, space: Space, all: KeyRange) {
 async fn publish_all(host: &Host, rows: &[&Stored]) -> (Vec<Write>, Option<String>) {
     let mut done = Vec::new();
     for row in rows {
-        if let Err(fault) = publish(host, &row.value).await {
+        if let Err(fault) = continuing(publish(host, &row.value)).await {
             return (done, Some(fault.message().to_owned()));
         }
         done.push(Write::Delete { key: row.stored_key.clone() });

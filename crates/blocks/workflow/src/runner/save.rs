@@ -13,7 +13,8 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{
-    Direction, Level, StoreFault, TransactError, Tx, Write, limits::TRANSACTION_AGE_MAX,
+    Direction, Level, StoreFault, TransactError, Tx, Write, accepted::continuing,
+    limits::TRANSACTION_AGE_MAX,
 };
 use outrigger_proto::workflows::HistoryEvent;
 use outrigger_work::Slot;
@@ -211,7 +212,11 @@ impl Runner {
         }
         let deadline = Deadline::after(&**self.hub.world(), COMMIT_WITHIN);
         let body = |tx| self.transact(tx, &commit, &slots, keeps_mark);
-        let committed = self.hub.space.transact(deadline, body).await;
+        let committed = if self.is_starting_from_inbox() {
+            Box::pin(continuing(self.hub.space.transact(deadline, body))).await
+        } else {
+            self.hub.space.transact(deadline, body).await
+        };
         let (has_unread, committed) = match committed.map_err(TransactError::into_error) {
             Ok(committed) => committed,
             Err(Outdated::Store(fault)) => {

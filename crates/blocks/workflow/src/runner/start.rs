@@ -100,6 +100,14 @@ impl Runner {
         !self.inbox.starts.is_empty() || !self.start_requests.is_empty()
     }
 
+    /// Whether the next commit creates an instance whose start is stored already, such as a child.
+    pub(super) fn is_starting_from_inbox(&self) -> bool {
+        self.creating
+            .as_ref()
+            .and_then(|it| it.unstored.as_ref())
+            .is_some_and(|it| it.row.is_some())
+    }
+
     /// The idempotency key of the request for an instance that is not stored yet.
     pub(super) fn receipt(&self) -> Option<&Receipt> {
         let creating = self.creating.as_ref().filter(|it| it.unstored.is_some());

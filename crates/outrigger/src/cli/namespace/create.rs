@@ -26,11 +26,11 @@ pub(super) struct CreateArgs {
     pub(super) named: Named,
     /// Only show the plan.
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Give this dataset to the new namespace alone. The name may end in *; a lone * stands for all that are undecided.
     #[arg(long = "move", value_name = "DATASET")]
     moved: Vec<String>,
-    /// Give the new namespace a copy of it. Both sides then deliver the waiting events of a topic.
+    /// Give the new namespace a copy of it. Of a topic, each side keeps the consumer groups of its own apps.
     #[arg(long, value_name = "DATASET")]
     copy: Vec<String>,
     /// Leave it to the other namespaces.
@@ -57,7 +57,7 @@ pub(super) async fn run(args: &CreateArgs, store: &Space, context: &Context) -> 
         if !args.dry_run {
             transfer::delete_originals(store, &BLOCKS, name).await?;
         }
-        return args.named.done("is isolated already");
+        return args.named.done("is isolated already, and no further data has moved");
     }
     let plan = Plan::make(store, &BLOCKS, name, &choices).await?;
     show(&plan, format);

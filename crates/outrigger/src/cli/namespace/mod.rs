@@ -85,7 +85,9 @@ pub(super) async fn run(args: NamespaceArgs, context: Context) -> Outcome {
     let context = &context;
     let common = match &args.subcommand {
         Create(args) => {
-            create::ensure_store(&args.named.common.data, context).await?;
+            if !args.dry_run {
+                create::ensure_store(&args.named.common.data, context).await?;
+            }
             &args.named.common
         }
         List(common) => common,

@@ -12,7 +12,8 @@ use outrigger_command::{Context, Outcome, failure::Failure, output};
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{
     catalog,
-    tables::{Phase, prefix_of},
+    erasure::UNPACKED_BACKUPS,
+    tables::{Granted, Phase, prefix_of},
     transfer,
 };
 use outrigger_node::{
@@ -50,13 +51,26 @@ pub(super) async fn run(args: &RestoreArgs, store: &Space, context: &Context) ->
         check_confirmed(args.yes, format!("this replaces all data of the namespace {name}"))?;
     }
     let scratch = args.scratch_dir.clone().map_or_else(|| common.data.folder(context), Ok)?;
-    let folder = scratch.join(format!("restoring-{name}"));
+    let folder = scratch.join(UNPACKED_BACKUPS).join(name);
     // An interrupted restore leaves it behind.
     drop(fs::remove_dir_all(&folder));
     let restored = restore_through(folder.clone(), args, store, context).await;
     drop(fs::remove_dir_all(folder));
     let staged = restored?;
     note_remains(staged.unfinished, staged.missing.map(|it| it.to_string()).as_deref());
+    for grant in namespace.grants.iter().filter(|it| it.to == *name) {
+        if let Some(Granted::Topic(topic)) = &grant.granted {
+            output::note(&format!(
+                "the events that {} has published to {topic} since the backup are not copied again",
+                grant.from
+            ));
+        }
+    }
+    if namespace.phase() == Phase::Deleted {
+        output::note(
+            "its quotas, grants, tokens and API keys were deleted with it: make them anew",
+        );
+    }
     let last = staged.restored.last;
     args.named.done(&format!(
         "is as it was at revision {}, {}",

@@ -14,7 +14,7 @@ use crate::{Change, GetError, Item, Listed};
 use futures_util::future::join_all;
 use outrigger_events::{AnyBroker, StoredIn};
 use outrigger_kernel::{Deadline, Mono, Wall, markers::Marker, within};
-use outrigger_keyspace::{Hold, Space, StoreFault};
+use outrigger_keyspace::{Hold, Space, StoreFault, accepted::continuing};
 use outrigger_work::Pauses;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -393,7 +393,7 @@ impl Task<'_> {
         if has_any {
             self.polls.reset();
         }
-        self.publish(batch).await?;
+        continuing(self.publish(batch)).await?;
         Ok(has_any)
     }
 
