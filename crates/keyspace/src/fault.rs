@@ -39,6 +39,9 @@ impl StoreFault {
     /// The prefix of the reason in [`StoreFault::Full`] when a namespace has reached its quota.
     pub const OVER_QUOTA: &'static str = "over quota";
 
+    /// The prefix of the reason in [`StoreFault::Unavailable`] when a commit has shown that its sender must not use the store at all.
+    pub const CLIENT_REFUSED: &'static str = "this runtime is refused";
+
     /// Whether a cluster is unavailable because most of its voters do not respond.
     #[must_use]
     pub fn lacks_majority(&self) -> bool {

@@ -4,6 +4,7 @@ use super::{ACCOUNT, Cluster, Store, append, command_at, save, saved, with_space
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use futures_util::{FutureExt, future::try_join_all};
+use outrigger_coordination::{App, Instance, Registry};
 use outrigger_keyspace::{Direction, KeyRange, Level, Space, Transaction, Write};
 use outrigger_namespaces::tables::prefix_of;
 use outrigger_tests::{
@@ -268,4 +269,18 @@ fn a_console_token_opens_only_its_own_namespace() -> Result<()> {
     };
     assert_eq!(nodes.each_ref().map(opens), [true, false, false]);
     Ok(())
+}
+
+#[test]
+fn a_runtime_that_ignores_the_isolation_of_its_namespace_is_refused() -> Result<()> {
+    let store = Store::with(&["live"])?;
+    with_space(store.folder.path(), async |space| {
+        let write = || space.write(vec![Write::Delete { key: "z".into() }]);
+        write().await?;
+        let app = App { id: "shop".into(), namespace: "live".into(), ..App::default() };
+        assert!(Registry::new(space.clone()).announce(&Instance::default(), &[app]).await.is_err());
+        assert!(write().await.is_err_and(|it| it.to_string().contains("live is isolated")));
+        Ok(())
+    })?;
+    save(&store.holder, "k", "1")
 }

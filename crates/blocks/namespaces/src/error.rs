@@ -59,7 +59,7 @@ pub enum NamespaceError {
         "{topic} has the consumer group {group} of an app in another namespace, which would lose its events"
     )]
     ForeignGroup { topic: String, group: String },
-    #[error("the namespace {0} is isolated, which the release of this runtime does not support")]
+    #[error("{refused}: the namespace {0} is isolated, which its release does not support", refused = StoreFault::CLIENT_REFUSED)]
     Ignored(String),
     #[error(
         "{0} cannot hold streams in a namespace that receives it by a grant: the copies are in no stream, and could never be erased"

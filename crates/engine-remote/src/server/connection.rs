@@ -15,7 +15,7 @@ use futures_util::{
     stream::{FuturesUnordered, StreamExt},
 };
 use outrigger_kernel::{BoxFuture, World};
-use outrigger_keyspace::{CommitError, Committed, KeySpace, Level, ReadError, Status};
+use outrigger_keyspace::{CommitError, Committed, KeySpace, Level, ReadError, Status, StoreFault};
 use std::{collections::HashMap, ffi::OsStr, io, os::unix::ffi::OsStrExt, path::Path, sync::Arc};
 use tokio::net::UnixStream;
 
@@ -36,6 +36,8 @@ pub(super) struct ServedConnection {
     reads: HashMap<u64, AbortHandle>,
     snapshots: Snapshots,
     watches: ServedWatches,
+    /// Why the client may no longer read or commit; see [`StoreFault::CLIENT_REFUSED`].
+    refusal: Option<String>,
 }
 
 impl ServedConnection {
@@ -50,6 +52,7 @@ impl ServedConnection {
             reads: HashMap::new(),
             snapshots: Snapshots::default(),
             watches: ServedWatches::default(),
+            refusal: None,
         };
         connection.heartbeat(true);
         Ok(connection)
@@ -101,7 +104,12 @@ impl ServedConnection {
 
     fn begin(&mut self, frame: &[u8], world: &dyn World) -> io::Result<()> {
         let engine = self.engine.clone();
-        match Request::take(frame).map_err(io::Error::other)? {
+        let request = Request::take(frame).map_err(io::Error::other)?;
+        if let Some(refusal) = self.refusal_of(&request) {
+            self.queue_response(&refusal);
+            return Ok(());
+        }
+        match request {
             Request::Read { id, snapshot, at, read } => {
                 match self.snapshots.find(id, snapshot, at, world.mono()) {
                     Ok(pinned) => {
@@ -146,6 +154,19 @@ impl ServedConnection {
         Ok(())
     }
 
+    fn refusal_of(&self, request: &Request) -> Option<Response> {
+        let why = self.refusal.clone()?;
+        match *request {
+            Request::Read { id, .. } => {
+                Some(Response::ReadFailed { id, error: ReadError::Unavailable(why) })
+            }
+            Request::Commit { id, .. } => {
+                Some(Response::CommitFailed { id, error: CommitError::Unavailable(why) })
+            }
+            _ => None,
+        }
+    }
+
     fn start(
         &mut self,
         id: u64,
@@ -164,6 +185,11 @@ impl ServedConnection {
         if let Some((id, bytes, response)) = done {
             self.request_bytes -= bytes;
             self.reads.remove(&id);
+            if let Response::CommitFailed { error: CommitError::Unavailable(why), .. } = &response
+                && why.starts_with(StoreFault::CLIENT_REFUSED)
+            {
+                self.refusal = Some(why.clone());
+            }
             self.queue_response(&response);
         }
     }
