@@ -118,7 +118,7 @@ impl PortArgs {
             (None, Some(id), _) => self.instance(id, context)?.address(),
             (None, None, Some(port)) => Address::Port(port),
             (None, None, None) => {
-                first_app(context).map_or(Address::Port(DEFAULT_PORT), |app| app.address())
+                first_app(context)?.map_or(Address::Port(DEFAULT_PORT), |app| app.address())
             }
         };
         Ok(client_at(address, self.timeout, context))
@@ -142,32 +142,48 @@ impl PortArgs {
     }
 }
 
-/// The running app at the default port, or else the oldest; of the namespace in `NAMESPACE` if that has one. If the choice is not clear, standard error says once which
+/// Of the [meant](is_meant) apps, the one at the default port, or else the oldest. If the choice is not clear, standard error says once which
 /// one was chosen.
-fn first_app(context: &Context) -> Option<RunningApp> {
+fn first_app(context: &Context) -> Result<Option<RunningApp>, Failure> {
     static TOLD: Once = Once::new();
-    let mut apps: Vec<RunningApp> = context.running_apps().collect();
-    let given = given_namespace(context);
-    let is_meant = |app: &RunningApp| given.is_none_or(|given| app.is_in(given));
-    if apps.iter().any(is_meant) {
-        apps.retain(is_meant);
-    }
+    let (apps, others): (Vec<_>, Vec<_>) =
+        context.running_apps().partition(|app| is_meant(context, app, None));
     // A runtime with ports of its own, such as the demo's, is less likely to be meant, even if it is older.
-    let first = apps.iter().find(|app| app.http_port == DEFAULT_PORT).or(apps.first())?;
-    let name = full_name(first);
-    let why = if apps.iter().any(|app| full_name(app) != name) {
-        Some("several apps run")
-    } else {
-        (!is_meant(first)).then_some("no app runs in that NAMESPACE")
+    let Some(first) = apps.iter().find(|app| app.http_port == DEFAULT_PORT).or(apps.first()) else {
+        return others.first().map_or(Ok(None), |other| Err(in_another_namespace(context, other)));
     };
-    if let Some(why) = why {
-        TOLD.call_once(|| output::note(&format!("{why}: using {name}; --app-id chooses another")));
+    let name = full_name(first);
+    if apps.iter().any(|app| full_name(app) != name) {
+        TOLD.call_once(|| {
+            output::note(&format!("several apps run: using {name}; --app-id chooses another"))
+        });
     }
-    Some(first.clone())
+    Ok(Some(first.clone()))
 }
 
 fn given_namespace(context: &Context) -> Option<&str> {
-    context.environment.get("NAMESPACE").filter(|it| !it.is_empty())
+    ["OUTRIGGER_NAMESPACE", "NAMESPACE"]
+        .iter()
+        .find_map(|name| context.environment.get(name).filter(|it| !it.is_empty()))
+}
+
+/// Whether a command for the app `name`, or for any app, may act on `app`. Only `namespace/id` leads out of the environment's namespace.
+#[must_use]
+pub fn is_meant(context: &Context, app: &RunningApp, name: Option<&str>) -> bool {
+    let is_in_given = given_namespace(context).is_none_or(|given| app.is_in(given));
+    name.map_or(is_in_given, |name| app.is_called(name) && (is_in_given || name.contains('/')))
+}
+
+fn in_another_namespace(context: &Context, app: &RunningApp) -> Failure {
+    let given = given_namespace(context).unwrap_or_default();
+    let namespace = namespace_or_default(app.namespace.as_deref().unwrap_or_default());
+    let id = &app.app_id;
+    Failure::new(
+        "OUTR-0022",
+        Exit::NotFound,
+        format!("{id} runs in the namespace {namespace}, but the environment names {given}"),
+    )
+    .help(format!("start it in {given}, or name it as {namespace}/{id}"))
 }
 
 /// Its id, after its namespace unless that is the default one.
@@ -212,8 +228,8 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
     spellings::duration(text).map_err(|error| error.to_string())
 }
 
-/// The running app called `id`, which may be `namespace/id`. For an id alone, the namespace in `NAMESPACE` is preferred,
-/// or the default namespace if that is not set.
+/// The running app called `id`, which may be `namespace/id`. For an id alone, it has to be in the environment's namespace.
+/// Without one, the default namespace is preferred.
 pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     let apps: Vec<RunningApp> = context.running_apps().collect();
     let named = || apps.iter().filter(|app| app.is_called(id));
@@ -223,9 +239,7 @@ pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
     if let Some(app) = found.filter(|_| !id.contains('/')) {
         let namespace = namespace_or_default(app.namespace.as_deref().unwrap_or_default());
         match given {
-            Some(given) if meant.is_none() => {
-                output::note(&format!("{id} does not run in {given}: using {namespace}/{id}"));
-            }
+            Some(_) if meant.is_none() => return Err(in_another_namespace(context, app)),
             None if named().any(|other| !other.is_in(namespace)) => {
                 output::note(&format!("{id} runs in several namespaces: using {namespace}/{id}"));
             }

@@ -67,6 +67,18 @@ impl Home {
         self.view.get_or_init(|| Prefixed::pending(&store)).space()
     }
 
+    pub(crate) fn is_known(&self) -> bool {
+        self.placement.borrow().isolation != Isolation::Unknown
+    }
+
+    pub(crate) async fn until_known(&self) -> Result<(), NamespaceError> {
+        let mut placement = self.placement.subscribe();
+        tokio::select! {
+            why = self.lost.wait() => Err(why.clone()),
+            _ = placement.wait_for(|it| it.isolation != Isolation::Unknown) => Ok(()),
+        }
+    }
+
     async fn follow(
         &self,
         store: &Space,
@@ -164,14 +176,7 @@ impl Node {
         if !has_reached_store {
             return Ok(());
         }
-        let mut placement = home.placement.subscribe();
-        let known = async {
-            tokio::select! {
-                why = home.lost.wait() => Err(why.clone()),
-                _ = placement.wait_for(|it| it.isolation != Isolation::Unknown) => Ok(()),
-            }
-        };
-        within(&*self.world, Deadline::after(&*self.world, KNOWN_WITHIN), known)
+        within(&*self.world, Deadline::after(&*self.world, KNOWN_WITHIN), home.until_known())
             .await
             .unwrap_or(Ok(()))
     }

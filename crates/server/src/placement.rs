@@ -4,7 +4,7 @@ use crate::{
     Host,
     factory::{Assembly, Spec, unusable},
 };
-use outrigger_command::failure::Failure;
+use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{KeyRange, Space, Watch};
 use tokio::sync::watch;
@@ -54,6 +54,9 @@ pub struct Placement {
 pub type PlacementWatch = watch::Receiver<Placement>;
 
 impl Placement {
+    /// The code of the failure of a component that cannot be built while the isolation is [unknown](Isolation::Unknown).
+    pub const NEEDED: &str = "OUTR-0048";
+
     /// The placement of `host`.
     #[must_use]
     pub fn of(host: &Host) -> PlacementWatch {
@@ -109,13 +112,20 @@ impl Assembly<'_> {
         if !is_asked_for {
             return Ok(false);
         }
-        let why = match self.isolation() {
+        let failure = match self.isolation() {
             Isolation::Isolated { was_in_use: false } => return Ok(true),
             Isolation::Isolated { was_in_use: true } => {
-                "the namespace may have been in use before it was created"
+                let why = format!(
+                    "its {things} may be stored with or without the namespace, which may have been in use before it was created"
+                );
+                unusable(spec.component, &why)
             }
             Isolation::Unknown => {
-                "the store is unreachable, so it is not known whether the namespace was created"
+                let what = format!(
+                    "the names of the {things} of {} depend on whether the namespace was created",
+                    spec.name
+                );
+                Failure::new(Placement::NEEDED, Exit::Unavailable, what)
             }
             Isolation::Shared => {
                 self.notices.push(format!(
@@ -125,7 +135,7 @@ impl Assembly<'_> {
                 return Ok(false);
             }
         };
-        Err(unusable(spec.component, &format!("its {things} may be stored with or without the namespace: {why}"))
+        Err(failure
             .help(format!("set {NAMESPACE_SCOPED} to false for the names that all namespaces share, or to true for names with the namespace")))
     }
 }

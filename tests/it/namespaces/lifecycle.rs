@@ -8,7 +8,7 @@ use outrigger_node::BLOCKS;
 use outrigger_tests::{
     Folder, Start,
     components::component,
-    orders::{Shop, approve, place, post, until_shown},
+    orders::{Shop, approve, outrigger, place, post, until_shown},
     wait,
 };
 use serde_json::{Value, json};
@@ -70,7 +70,8 @@ fn an_interrupted_creation_hides_nothing_and_can_be_repeated_or_cancelled() -> R
     );
     post(&live, "/v1.0/state/statestore", &json!(entries))?;
     live.stop()?;
-    for way_out in ["namespace delete live", "compact", "namespace create live"] {
+    for way_out in ["namespace delete live", "compact --cancel-unfinished", "namespace create live"]
+    {
         with_space(store.folder.path(), async |space| {
             let first_page = tokio::sync::Notify::new();
             let progress = &mut |_, _| first_page.notify_one();
@@ -82,6 +83,7 @@ fn an_interrupted_creation_hides_nothing_and_can_be_repeated_or_cancelled() -> R
             Ok(())
         })?;
         assert!(start().ready().is_err_and(|it| format!("{it:#}").contains("is being created")));
+        assert!(store.refusal("compact").contains("has not ended"));
         store.command(way_out)?;
         let mut live = start().ready()?;
         assert_eq!([saved(&live, "k0")?, saved(&live, "k999")?], [0, 999]);
@@ -167,7 +169,18 @@ fn each_side_of_a_split_topic_keeps_its_own_group() -> Result<()> {
     store.shop("live", &shop)?.stop()?;
     post(&store.holder, "/v1.0/publish/pubsub/news", &json!(1))?;
     assert!(store.refusal("namespace create live --move *").contains("group bank"));
+    assert!(store.refusal("namespace create live --leave *").contains("undecided"));
+    post(
+        &store.holder,
+        "/v1.0/publish/pubsub/news?metadata.deliverAfter=1h",
+        &json!("x".repeat(100_000)),
+    )?;
     store.command("namespace create live --copy *")?;
+    let has_delayed_event =
+        || anyhow::Ok(store.command("namespace show live")?["bytes"].as_u64() > Some(100_000));
+    assert!(has_delayed_event()?);
+    store.command("namespace grant default --to live --topic pubsub/news")?;
+    assert!(!has_delayed_event()?, "the grant will bring it");
     let nodes = [(bank()?, "\"shop\""), (store.shop("live", &shop)?, "\"bank\"")];
     assert_eq!(shop.0.wait_for("/on/news", 2).len(), 2);
     for (node, foreign) in &nodes {
@@ -188,5 +201,40 @@ fn a_misspelt_namespace_deletes_nothing() -> Result<()> {
     save(&bank, "k", "1")?;
     assert!(store.command("app delete trail/shop --yes")?.to_string().contains("unclear"));
     assert_eq!(saved(&bank, "k")?, "1");
+    Ok(())
+}
+
+#[test]
+fn commands_stay_in_the_namespace_of_the_environment() -> Result<()> {
+    let mut store = Store::with(&["live"])?;
+    let home = Folder::new("home")?;
+    let data = store.folder.path().display().to_string();
+    let in_namespace = |namespace: &str, line: &str| {
+        let home = home.path().display().to_string();
+        outrigger(
+            line,
+            &[
+                ("HOME", home.clone()),
+                ("OUTRIGGER_RUN_DIR", home),
+                ("OUTRIGGER_DATA_DIR", data.clone()),
+                ("NAMESPACE", namespace.into()),
+            ],
+        )
+    };
+    store.holder.stop()?;
+    in_namespace("live", "config set configstore colour=red")?;
+    assert!(store.command("namespace show live")?.to_string().contains("configstore"));
+
+    let home = home.path().to_string_lossy();
+    let live = store
+        .place("live", Start::sidecar("shop"))
+        .environment("HOME", &*home)
+        .environment("OUTRIGGER_RUN_DIR", &*home)
+        .ready()?;
+    for line in ["config set configstore k=1", "config set configstore k=1 -a shop"] {
+        let refusal = in_namespace("trial", line).expect_err(line).to_string();
+        assert!(refusal.contains("live/shop"), "{refusal}");
+    }
+    assert_eq!(live.get("/v1.0/configuration/configstore")?.json()["k"], Value::Null);
     Ok(())
 }

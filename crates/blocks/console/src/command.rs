@@ -137,10 +137,9 @@ impl Commands for Command {
 
 async fn open(app_id: Option<&str>, print: bool, context: &Context) -> Result<(), Failure> {
     let found = context.running().into_iter().find_map(|runtime| {
-        let app = runtime
-            .apps
-            .into_iter()
-            .find(|app| !app.stopped && app_id.is_none_or(|id| app.is_called(id)))?;
+        let app = runtime.apps.into_iter().find(|app| {
+            !app.stopped && outrigger_command::target::is_meant(context, app, app_id)
+        })?;
         Some((runtime.console?, app))
     });
     let (url, app) = found.ok_or_else(|| {

@@ -2,20 +2,28 @@
 
 use crate::{
     publish,
-    tables::{MESSAGES, TopicKeys, is_urgent},
+    tables::{LATER, MESSAGES, TopicKeys, is_urgent},
 };
 use bytes::Bytes;
-use outrigger_keyspace::Write;
+use outrigger_keyspace::{KeyRange, Write};
 
 /// The log of one topic.
 #[derive(Debug)]
-pub struct TopicLog(TopicKeys);
+pub struct TopicLog {
+    broker: String,
+    topic: String,
+    keys: TopicKeys,
+}
 
 impl TopicLog {
     /// The log of `topic` in the embedded broker `broker`.
     #[must_use]
     pub fn new(broker: &str, topic: &str) -> Self {
-        Self(TopicKeys::new(broker, topic))
+        Self {
+            broker: broker.to_owned(),
+            topic: topic.to_owned(),
+            keys: TopicKeys::new(broker, topic),
+        }
     }
 
     /// Whether `write` appends to any topic.
@@ -27,13 +35,25 @@ impl TopicLog {
     /// The prefix of the stamped writes that append to it.
     #[must_use]
     pub fn start(&self) -> &[u8] {
-        &self.0.messages
+        &self.keys.messages
     }
 
     /// The key of the row that makes it a topic of streams.
     #[must_use]
     pub fn streams_key(&self) -> &Bytes {
-        &self.0.kept
+        &self.keys.kept
+    }
+
+    /// The keys of the delayed messages of its broker.
+    #[must_use]
+    pub fn delayed_of_broker(&self) -> KeyRange {
+        LATER.range(&(self.broker.clone(),))
+    }
+
+    /// Whether the `value` at one of those keys is a message for this topic.
+    #[must_use]
+    pub fn has_delayed(&self, value: &Bytes) -> bool {
+        LATER.decode(value.clone()).is_ok_and(|it| it.topic == self.topic)
     }
 
     /// Whether a stored message can be copied. The payload of a claim check cannot: it is deleted with the original.
@@ -45,11 +65,12 @@ impl TopicLog {
     /// The writes that append copies of the stored `messages`.
     #[must_use]
     pub fn copies(&self, messages: &[Bytes]) -> Vec<Write> {
-        let mut writes = vec![publish::exists(&self.0), publish::count(&self.0, messages.len())];
+        let mut writes =
+            vec![publish::exists(&self.keys), publish::count(&self.keys, messages.len())];
         for stored in messages {
-            writes.push(publish::append(&self.0, stored.clone()));
+            writes.push(publish::append(&self.keys, stored.clone()));
             if is_urgent(stored) {
-                writes.push(publish::urgent(&self.0, 1));
+                writes.push(publish::urgent(&self.keys, 1));
             }
         }
         writes

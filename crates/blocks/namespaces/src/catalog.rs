@@ -3,8 +3,8 @@
 use crate::{
     NamespaceError, process_name,
     tables::{
-        self, COMMON, Grant, Granted, LAST_RANGE, MISSED, NAMESPACES, Namespace, Originals, Phase,
-        USAGE, prefix_of,
+        self, COMMON, Grant, Granted, LAST_RANGE, NAMESPACES, Namespace, Originals, Phase, USAGE,
+        prefix_of,
     },
 };
 use outrigger_kernel::{DEFAULT_NAMESPACE, Deadline};
@@ -20,6 +20,8 @@ use std::{
 pub(crate) const NAME_BYTES_MAX: usize = 63;
 pub(crate) const NAMESPACES_MAX: usize = 20_000;
 pub(crate) const GRANTS_MAX: usize = 2_000;
+/// With more, the copies of a batch of delayed events would not fit into one commit.
+pub(crate) const RECEIVERS_MAX: usize = 30;
 const COMMIT_WITHIN: Duration = Duration::from_secs(30);
 
 /// Namespaces by name.
@@ -112,7 +114,7 @@ pub async fn update(
     .await
 }
 
-/// Makes `grants`, or with `is_granted` false takes them back. Either way, the count of missed events begins anew.
+/// Makes `grants`, or with `is_granted` false takes them back.
 ///
 /// # Errors
 /// If no border lies between the namespaces of a grant, or the store fails.
@@ -129,7 +131,6 @@ pub async fn set_grants(
         {
             return Err(NamespaceError::ReceivesStreams(name.clone()));
         }
-        receiver.write(vec![Write::Delete { key: MISSED.key(&(name.clone(),)) }]).await?;
     }
     change(store, |draft| grants.iter().try_for_each(|grant| draft.set_grant(grant, is_granted)))
         .await
@@ -221,12 +222,16 @@ pub(crate) async fn end_range(
     .await
 }
 
-/// Drops the ranges of unfinished creations and restores. A command that is still filling one fails.
+/// Drops the ranges of unfinished creations and restores, if it `may_cancel` them. A command that is still filling one fails.
 ///
 /// Like every change, it also deletes what was written to dropped ranges before every node had heard of their end.
-pub(crate) async fn drop_unfinished(store: &Space) -> Result<(), NamespaceError> {
+pub(crate) async fn drop_unfinished(store: &Space, may_cancel: bool) -> Result<(), NamespaceError> {
     change(store, |draft| {
-        draft.catalog.values_mut().for_each(|row| row.next_range = None);
+        for (name, row) in &mut draft.catalog {
+            if row.next_range.take().is_some() && !may_cancel {
+                return Err(NamespaceError::Unfinished(name.clone()));
+            }
+        }
         Ok(())
     })
     .await
@@ -298,6 +303,14 @@ impl Draft {
                 (false, false) => return Err(NamespaceError::NoGrant),
                 (true, true) => {}
             }
+        }
+        let receivers = self
+            .row(from)
+            .grants
+            .iter()
+            .filter(|it| it.from == *from && it.granted == grant.granted);
+        if grant.topic().is_some() && receivers.count() > RECEIVERS_MAX {
+            return Err(NamespaceError::TooManyReceivers);
         }
         Ok(())
     }

@@ -39,10 +39,14 @@ pub trait Storage: Send + Sync {
 /// Asks all nodes of the whole `store` to erase what has been deleted so far. Returns the number of the request.
 ///
 /// # Errors
-/// When the store fails.
-pub async fn request(store: &Space, blocks: &Blocks) -> Result<u64, NamespaceError> {
+/// If a namespace is being filled and it may not cancel that, or the store fails.
+pub async fn request(
+    store: &Space,
+    blocks: &Blocks,
+    may_cancel: bool,
+) -> Result<u64, NamespaceError> {
     // An interrupted command leaves copies of rows, which no delete through the API has reached.
-    catalog::drop_unfinished(store).await?;
+    catalog::drop_unfinished(store, may_cancel).await?;
     for (name, _) in catalog::all(store).await?.iter().filter(|(_, it)| it.originals.is_some()) {
         transfer::delete_originals(store, blocks, name).await?;
     }

@@ -1,6 +1,6 @@
 //! Why a namespace cannot be changed or used.
 
-use crate::catalog::{GRANTS_MAX, NAME_BYTES_MAX, NAMESPACES_MAX};
+use crate::catalog::{GRANTS_MAX, NAME_BYTES_MAX, NAMESPACES_MAX, RECEIVERS_MAX};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_keyspace::{CommitError, StoreFault};
 
@@ -73,6 +73,12 @@ pub enum NamespaceError {
         "{0} is replicated between sites, and a restore would drop the writes that the other sites do not have yet"
     )]
     Replicated(String),
+    #[error(
+        "a creation or a restore of the namespace {0} has not ended, and holds copies of its data"
+    )]
+    Unfinished(String),
+    #[error("a topic can be granted to at most {RECEIVERS_MAX} namespaces")]
+    TooManyReceivers,
     #[error(transparent)]
     Store(StoreFault),
 }
@@ -95,10 +101,11 @@ impl NamespaceError {
             Self::Mixed(_) => "use one run file for each namespace".to_owned(),
             Self::Bound(name) => format!("run its apps with --namespace {name}"),
             Self::InUse(_) => "stop the apps that write to it, or choose --copy or --leave for it".to_owned(),
-            Self::Undecided => "decide with --move, --copy or --leave and the name of a dataset, which may end in *; --leave '*' leaves all the rest".to_owned(),
+            Self::Undecided => "decide with --move, --copy or --leave and the name of a dataset, which may end in *; --leave '*' leaves all the rest, except topics that the namespace subscribes to".to_owned(),
             Self::Fixed(_) => "choose --leave for it; the site then fills itself from the other sites".to_owned(),
             Self::ForeignGroup { .. } => "choose --copy for it: each side then keeps its own groups".to_owned(),
             Self::Replicated(_) => "let the other sites catch up, delete the namespace, and restore it then".to_owned(),
+            Self::Unfinished(_) => "wait for that command, repeat it, or add --cancel-unfinished".to_owned(),
             _ => return None,
         })
     }

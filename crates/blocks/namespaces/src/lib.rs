@@ -28,6 +28,7 @@ mod follower;
 mod governor;
 pub mod plan;
 pub mod process_name;
+pub mod receiver;
 pub mod removal;
 pub mod survey;
 pub mod tables;

@@ -61,6 +61,8 @@ pub struct Plan {
     pub(crate) was_in_use: bool,
     /// The consumer groups of the shared datasets.
     groups: BTreeMap<String, Users>,
+    /// Whether those are all their users. If not, both sides of a copied topic keep every group.
+    knows_all_users: bool,
 }
 
 /// Whose apps are known to use something: those of the new namespace, or of others.
@@ -165,8 +167,11 @@ impl Plan {
         let (own, others) = apps.partition(|app| app.is_in(name));
         let are_complete = has_left(name) || Registry::knows_all_apps(&*rows.snapshot).await?;
         let traces = Traces { namespace: name, own, others, are_complete };
-        let mut plan =
-            Self { was_in_use: !are_complete || !traces.own.is_empty(), ..Self::default() };
+        let mut plan = Self {
+            was_in_use: !are_complete || !traces.own.is_empty(),
+            knows_all_users: are_complete,
+            ..Self::default()
+        };
         for (dataset, extent) in &survey.0 {
             if let Some(action) = traces.action(dataset, extent) {
                 plan.datasets.insert(dataset.clone(), (extent.clone(), action));
@@ -186,11 +191,16 @@ impl Plan {
     /// A lone `*` decides only what is undecided. Other patterns overrule the traces too.
     fn apply(&mut self, choices: &[Choice]) -> Result<(), NamespaceError> {
         let mut unused = Vec::from_iter(choices.iter().filter(|it| !it.is_for_the_rest()));
-        for (dataset, (_, action)) in self.datasets.iter_mut().filter(|(it, _)| is_shared(it)) {
+        for (dataset, (extent, action)) in self.datasets.iter_mut().filter(|(it, _)| is_shared(it))
+        {
             let name = dataset.to_string();
             unused.retain(|it| it.closeness(&name).is_none());
+            // Waiting events are left behind only by name.
+            let has_own_group =
+                extent.groups.iter().any(|it| self.groups.get(it) == Some(&Users::Own));
             let closest = choices
                 .iter()
+                .filter(|it| !(has_own_group && it.is_for_the_rest() && it.action == Action::Leave))
                 .filter_map(|it| Some((it.closeness(&name)?, it)))
                 .max_by_key(|(closeness, _)| *closeness);
             if let Some((_, choice)) = closest
@@ -242,8 +252,8 @@ impl Plan {
 
     /// Whether the new range gets `row`. A group that nobody reads there would hold its topic's events for ever.
     pub(crate) fn takes(&self, row: &Ownership) -> bool {
-        let is_foreign =
-            row.group.as_ref().is_some_and(|it| self.is_group(&row.dataset, it, Users::Others));
+        let is_foreign = self.knows_all_users
+            && row.group.as_ref().is_some_and(|it| self.is_group(&row.dataset, it, Users::Others));
         row.mobility == Mobility::Annotation
             || self.action(&row.dataset) != Action::Leave && !is_foreign
     }
@@ -256,8 +266,10 @@ impl Plan {
                 extent.groups.iter().filter(|it| self.is_group(dataset, it, Users::Own));
             match action {
                 Action::Move => names.push(dataset.to_string()),
-                Action::Copy => names.extend(own_groups.map(|it| dataset.name_of_group(it))),
-                Action::Leave | Action::Undecided => {}
+                Action::Copy if self.knows_all_users => {
+                    names.extend(own_groups.map(|it| dataset.name_of_group(it)))
+                }
+                Action::Copy | Action::Leave | Action::Undecided => {}
             }
         }
         names

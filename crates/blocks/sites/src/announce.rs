@@ -5,7 +5,7 @@ use crate::{
     tables::{ANNOUNCED, CONFLICTS, Position},
 };
 use outrigger_events::{NewMessage, api::Topic};
-use outrigger_keyspace::Direction;
+use outrigger_keyspace::{Direction, accepted::continuing};
 use outrigger_server::{Host, names, trace::Trace};
 use outrigger_state::KEY_SEPARATOR;
 use outrigger_work::until_done;
@@ -83,7 +83,9 @@ impl Site {
             let publishing = async {
                 Topic::find(&host, broker, topic)?.publish(event, &trace, self.deadline()).await
             };
-            Box::pin(publishing).await.map_err(|fault| SiteError::link(fault.message()))?;
+            Box::pin(continuing(publishing))
+                .await
+                .map_err(|fault| SiteError::link(fault.message()))?;
         }
         self.run(|tx, _| async move {
             tx.put(&ANNOUNCED, key, &Position::of(id, *last, 0), None);

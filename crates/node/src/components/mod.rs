@@ -36,6 +36,7 @@ use outrigger_server::{
     Components, Probe, Registered,
     factory::{Assembly, EMBEDDED, OnUse, Spec, unusable},
     middleware,
+    placement::Placement,
 };
 pub(super) use references::Fetched;
 use std::{
@@ -220,7 +221,10 @@ impl Builder<'_> {
                     }
                     self.assembly.notices.extend(notice);
                     match self.add(component, backend).await {
-                        Err(failure) if component.ignore_errors == Some(true) => {
+                        Err(failure)
+                            if component.ignore_errors == Some(true)
+                                && failure.code() != Placement::NEEDED =>
+                        {
                             // The error may have occurred after the component was inserted.
                             self.assembly.built.remove(name);
                             format!("as ignoreErrors says: {}", failure.what())

@@ -228,7 +228,7 @@ impl Members {
         let mut processes = self.registry.processes().await?;
         processes.retain(|it| self.home.may_have(&it.instance.id));
         let neighbours = self.home.placement.borrow().neighbours.clone();
-        let has_neighbours = self.neighbours.refresh(&neighbours).await;
+        let neighbours_read = self.neighbours.refresh(&neighbours).await;
         if let Some(node) = self.node.upgrade() {
             node.engines
                 .peers()
@@ -264,7 +264,7 @@ impl Members {
         }
         self.remove_gone(gone).await?;
         self.probe_all = false;
-        announced.and(has_neighbours)
+        announced.and(neighbours_read)
     }
 
     /// Removes the processes in `gone` from the registry, and deletes their sockets.

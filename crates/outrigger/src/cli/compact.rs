@@ -28,6 +28,9 @@ pub(super) struct CompactArgs {
     /// How long to wait for all nodes. They go on after that.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = spellings::duration)]
     timeout: Duration,
+    /// Cancel any `namespace create` or `namespace restore` that has not ended.
+    #[arg(long)]
+    cancel_unfinished: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -42,7 +45,7 @@ pub(super) async fn run(args: CompactArgs, context: Context) -> Outcome {
 async fn compact(args: &CompactArgs, store: &Space, context: &Context) -> Outcome {
     args.common.data.check_upgraded(store, context).await?;
     audit(store, "Compact", context).await;
-    let request = erasure::request(store, &BLOCKS).await?;
+    let request = erasure::request(store, &BLOCKS, args.cancel_unfinished).await?;
     if args.common.data.held_database(context)?.is_some() {
         return Err(Failure::new(
             "OUTR-0049",
@@ -87,7 +90,7 @@ async fn wait_for_nodes(
         if elapsed >= timeout {
             return Err(Failure::new("OUTR-0049", Exit::Unavailable, "the erasure has not ended")
                 .why(text)
-                .help("each node goes on by itself, also after a restart; run this again to see the end"));
+                .help("each node goes on by itself, also after a restart, and logs its end; or begin anew with a longer --timeout"));
         }
         bar.show((nodes.len() - waiting.len()) as f64 / nodes.len().max(1) as f64, &text, elapsed);
         world.sleep(POLL_INTERVAL).await;

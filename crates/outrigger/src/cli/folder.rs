@@ -13,9 +13,9 @@ use outrigger_command::{
     failure::Failure,
 };
 use outrigger_configuration::{AnyStore, Store, api::ConfigurationComponent, flags::Flags};
-use outrigger_engine_remote::Shared;
-use outrigger_kernel::{BoxFuture, World};
+use outrigger_kernel::{BoxFuture, World, namespace_or_default};
 use outrigger_keyspace::{KeySpace, Space};
+use outrigger_namespaces::{catalog, tables::prefix_of};
 use outrigger_node::{
     resource_paths, resources,
     settings::{Layers, data_dir, flags},
@@ -40,6 +40,7 @@ struct StoreInFolder {
     folder: PathBuf,
     /// The store's name; `None` if no configuration store is defined.
     name: Option<String>,
+    namespace: String,
 }
 
 /// The configuration store `name` in the data folder; without a name, the store of the feature flags.
@@ -50,7 +51,8 @@ pub(super) fn store(context: &Context, name: Option<&str>) -> Result<Address, Fa
         Some(name) => Some(name.to_owned()),
         None => store_of_flags(&layers)?,
     };
-    Ok(Address::Folder(Arc::new(StoreInFolder { folder, name })))
+    let namespace = namespace_or_default(layers.text("namespace").unwrap_or_default()).to_owned();
+    Ok(Address::Folder(Arc::new(StoreInFolder { folder, name, namespace })))
 }
 
 /// The store that holds the feature flags of an app started here: its first configuration store by name.
@@ -81,17 +83,24 @@ impl Folder for StoreInFolder {
     ) -> BoxFuture<'a, Result<Response<Bytes>, BoxError>> {
         Box::pin(async move {
             let shared = outrigger_node::share(&self.folder, Arc::clone(world)).await?;
-            let host = self.host(&shared, world);
-            let response = Box::pin(handle(host, Surface::Full, request.map(streamed))).await;
+            let store = Space::new(Arc::clone(&shared) as Arc<dyn KeySpace>, Arc::clone(world));
+            let responding = async {
+                let range =
+                    catalog::get(&store, &self.namespace).await?.usable_range(&self.namespace)?;
+                let host = self.host(store.under(prefix_of(range)), world);
+                Ok::<_, BoxError>(
+                    Box::pin(handle(host, Surface::Full, request.map(streamed))).await,
+                )
+            };
+            let response = responding.await;
             shared.close(GRACE).await;
-            whole(response).await
+            whole(response?).await
         })
     }
 }
 
 impl StoreInFolder {
-    fn host(&self, shared: &Arc<Shared>, world: &Arc<dyn World>) -> Arc<Host> {
-        let space = Space::new(Arc::clone(shared) as Arc<dyn KeySpace>, Arc::clone(world));
+    fn host(&self, space: Space, world: &Arc<dyn World>) -> Arc<Host> {
         let mut components = Components::default();
         if let Some(name) = &self.name {
             let store = Store::new(space, name);

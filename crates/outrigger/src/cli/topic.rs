@@ -64,7 +64,9 @@ fn selected(args: &TargetArgs, context: &Context) -> Result<(Running, RunningApp
     let is_selected = |app: &&RunningApp| match (&socket, app_id) {
         (Some(_), _) => app.http_socket == socket,
         (None, Some(_)) => named.as_ref().is_some_and(|it| app.is_same_app(it)),
-        (None, None) => port.http_port.is_none_or(|port| app.http_port == port),
+        (None, None) => port
+            .http_port
+            .map_or_else(|| target::is_meant(context, app, None), |port| app.http_port == port),
     };
     for runtime in context.running() {
         if let Some(app) = runtime.apps.iter().find(is_selected) {

@@ -131,7 +131,11 @@ fn client(app: &str, context: &Context) -> Result<Client, Failure> {
 async fn all(owner: Owner, context: &Context) -> Result<Vec<(String, ShownJob)>, Failure> {
     let apps: BTreeSet<String> = match owner.0 {
         Some(app) => [app].into(),
-        None => context.running_apps().map(|app| app.app_id).collect(),
+        None => context
+            .running_apps()
+            .filter(|app| outrigger_command::target::is_meant(context, app, None))
+            .map(|app| app.app_id)
+            .collect(),
     };
     if apps.is_empty() {
         output::note("No app is running here, and jobs are reached through their apps.");

@@ -82,6 +82,11 @@ impl Meter {
         }
     }
 
+    /// Makes sure that another measurement follows.
+    pub(super) fn keep_measuring(self: &Arc<Self>) {
+        self.note(0);
+    }
+
     /// The size of the range, measured anew if it may be on the other side of `limit` by now.
     pub(super) async fn bytes_against(self: &Arc<Self>, limit: u64) -> u64 {
         if self.reading().bytes.is_none() {
@@ -91,7 +96,7 @@ impl Meter {
         }
         let measured = self.measured.notified();
         let is_in_doubt = self.reading().is_in_doubt(limit);
-        self.note(0);
+        self.keep_measuring();
         if is_in_doubt {
             self.urgent.notify_one();
             let world = &**self.catalog.store.world();

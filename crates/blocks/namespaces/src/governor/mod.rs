@@ -45,6 +45,14 @@ enum Origin {
 }
 
 impl Origin {
+    /// An external store's outbox can accept work without end, so a quarter of the reserve is kept for what is already in the store.
+    fn intake_limit(self, quota: u64) -> u64 {
+        match self {
+            Self::Request => quota,
+            Self::AcceptedWork => quota.saturating_add(reserve(quota) / 4 * 3),
+        }
+    }
+
     /// Takes the mark off `transaction`, if it has one.
     fn take_from(transaction: &mut Transaction) -> Self {
         let is_mark = |write: &mut Write| matches!(write, Write::Delete { key } if split_key(key).1 == accepted::MARK);
@@ -145,9 +153,9 @@ impl Governor {
         if let Some(quota) = namespace.bytes_max
             && bytes > 0
         {
-            let is_full = origin == Origin::Request
-                && !transaction.makes_room
-                && account.meter.bytes_against(quota).await >= quota;
+            let limit = origin.intake_limit(quota);
+            let is_full =
+                !transaction.makes_room && account.meter.bytes_against(limit).await >= limit;
             if is_full
                 && Box::pin(self.is_intake(transaction)).await.map_err(CommitError::unreadable)?
             {
@@ -218,8 +226,12 @@ impl Governor {
             .get(|it| range == COMMON || it.namespace_of(range).is_some())
             .await
             .map_err(CommitError::unreadable)?;
+        if range == COMMON {
+            // Without the delay of other refusals, since the runtime keeps writing until it has this one.
+            check_registrations(&known, &transaction)?;
+        }
         let mut admitted = if range == COMMON {
-            check_registrations(&known, &transaction)
+            Ok(())
         } else {
             self.admit(&known, range, &transaction, origin).await
         };
@@ -271,8 +283,12 @@ fn registered_namespaces(transaction: &Transaction) -> impl Iterator<Item = Stri
 
 /// A release that knows no isolation would run the apps of an isolated namespace without their data.
 fn check_registrations(known: &Known, transaction: &Transaction) -> Result<(), CommitError> {
-    let is_isolated =
-        |name: &String| known.catalog.get(name).is_some_and(|it| it.phase() == Phase::Isolated);
+    let is_isolated = |name: &String| {
+        known
+            .catalog
+            .get(name)
+            .is_some_and(|it| matches!(it.phase(), Phase::Isolated | Phase::Deleted))
+    };
     registered_namespaces(transaction)
         .find(is_isolated)
         .map_or(Ok(()), |name| Err(NamespaceError::Ignored(name).into_refusal()))
@@ -311,7 +327,7 @@ impl KeySpace for Governor {
         // Only changes of the catalog span several ranges, and they begin in the common one.
         let range = transaction.writes.first().map_or(COMMON, |first| split_key(first.start()).0);
         if range == COMMON {
-            self.common.note(0);
+            self.common.keep_measuring();
             if !self.may_need_copies(&transaction)
                 && registered_namespaces(&transaction).next().is_none()
             {

@@ -30,7 +30,7 @@ pub(super) struct CreateArgs {
     /// Give this dataset to the new namespace alone. The name may end in *; a lone * stands for all that are undecided.
     #[arg(long = "move", value_name = "DATASET")]
     moved: Vec<String>,
-    /// Give the new namespace a copy of it. Of a topic, each side keeps the consumer groups of its own apps.
+    /// Give the new namespace a copy of it. An app that runs on both sides gets the waiting events of a topic on both.
     #[arg(long, value_name = "DATASET")]
     copy: Vec<String>,
     /// Leave it to the other namespaces.

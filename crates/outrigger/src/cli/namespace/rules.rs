@@ -6,7 +6,8 @@ use outrigger_command::{Context, Outcome, output};
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{
-    catalog,
+    NamespaceError, catalog,
+    receiver::begin_receiving,
     tables::{EVERY_APP, Grant, Granted},
 };
 use outrigger_resources::spellings;
@@ -121,8 +122,11 @@ pub(super) async fn grant(
         named.common.data.check_upgraded(store, context).await?;
     }
     audit(store, if is_granted { "Grant" } else { "RevokeGrant" }, context).await;
-    catalog::set_grants(store, &Vec::from_iter(calls.iter().chain(topic).map(grant)), is_granted)
-        .await?;
+    let grants = Vec::from_iter(calls.iter().chain(topic).map(grant));
+    catalog::set_grants(store, &grants, is_granted).await?;
     context.world.sleep(HEARD_WITHIN).await;
+    for grant in grants.iter().filter(|_| is_granted) {
+        begin_receiving(store, grant).await.map_err(NamespaceError::from)?;
+    }
     named.done(&format!("{} that to {to}", if is_granted { "grants" } else { "no longer grants" }))
 }
