@@ -126,8 +126,9 @@ impl PortArgs {
 
     /// The instance of the app `id` at the given port. A port that only the environment names may be another app's.
     fn instance(&self, id: &str, context: &Context) -> Result<RunningApp, Failure> {
-        let is_chosen =
-            |app: &RunningApp| app.is_called(id) && Some(app.http_port) == self.http_port;
+        let is_chosen = |app: &RunningApp| {
+            is_meant(context, app, Some(id)) && Some(app.http_port) == self.http_port
+        };
         let inherited = context.environment.get("DAPR_HTTP_PORT").and_then(|it| it.parse().ok());
         match (context.running_apps().find(is_chosen), self.http_port) {
             (Some(chosen), _) => Ok(chosen),
@@ -161,10 +162,10 @@ fn first_app(context: &Context) -> Result<Option<RunningApp>, Failure> {
     Ok(Some(first.clone()))
 }
 
-fn given_namespace(context: &Context) -> Option<&str> {
-    ["OUTRIGGER_NAMESPACE", "NAMESPACE"]
-        .iter()
-        .find_map(|name| context.environment.get(name).filter(|it| !it.is_empty()))
+/// The namespace that the environment names.
+#[must_use]
+pub fn given_namespace(context: &Context) -> Option<&str> {
+    context.environment.get("NAMESPACE").filter(|it| !it.is_empty())
 }
 
 /// Whether a command for the app `name`, or for any app, may act on `app`. Only `namespace/id` leads out of the environment's namespace.

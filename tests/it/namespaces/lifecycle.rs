@@ -114,6 +114,8 @@ fn one_namespace_is_restored_or_deleted_while_another_goes_on() -> Result<()> {
     let mut live = store.shop("live", &shop)?;
     assert_eq!([saved(&live, "k")?, saved(&trial, "k")?], ["old", "new"]);
     until_shown(&live, "/v1.0-alpha1/problems", "restore-needs-operator");
+    let list = format!("restored list --data-dir {}", store.folder.path().display());
+    assert_eq!(outrigger(&list, &[("NAMESPACE", "trial".into())])?, json!([]));
     store.command("restored resume o-1")?;
     approve(&live, "o-1")?;
     assert_eq!(shop.0.wait_for("/ship", 1).len(), 1);
@@ -170,17 +172,11 @@ fn each_side_of_a_split_topic_keeps_its_own_group() -> Result<()> {
     post(&store.holder, "/v1.0/publish/pubsub/news", &json!(1))?;
     assert!(store.refusal("namespace create live --move *").contains("group bank"));
     assert!(store.refusal("namespace create live --leave *").contains("undecided"));
-    post(
-        &store.holder,
-        "/v1.0/publish/pubsub/news?metadata.deliverAfter=1h",
-        &json!("x".repeat(100_000)),
-    )?;
+    post(&store.holder, "/v1.0/publish/pubsub/news?metadata.deliverAfter=1h", &json!(2))?;
     store.command("namespace create live --copy *")?;
-    let has_delayed_event =
-        || anyhow::Ok(store.command("namespace show live")?["bytes"].as_u64() > Some(100_000));
-    assert!(has_delayed_event()?);
-    store.command("namespace grant default --to live --topic pubsub/news")?;
-    assert!(!has_delayed_event()?, "the grant will bring it");
+    assert!(
+        store.refusal("namespace grant default --to live --topic pubsub/news").contains("twice")
+    );
     let nodes = [(bank()?, "\"shop\""), (store.shop("live", &shop)?, "\"bank\"")];
     assert_eq!(shop.0.wait_for("/on/news", 2).len(), 2);
     for (node, foreign) in &nodes {
@@ -224,6 +220,11 @@ fn commands_stay_in_the_namespace_of_the_environment() -> Result<()> {
     store.holder.stop()?;
     in_namespace("live", "config set configstore colour=red")?;
     assert!(store.command("namespace show live")?.to_string().contains("configstore"));
+
+    assert!(
+        in_namespace("live", "app delete node --yes")
+            .is_err_and(|it| it.to_string().contains("has nothing"))
+    );
 
     let home = home.path().to_string_lossy();
     let live = store

@@ -79,6 +79,10 @@ pub enum NamespaceError {
     Unfinished(String),
     #[error("a topic can be granted to at most {RECEIVERS_MAX} namespaces")]
     TooManyReceivers,
+    #[error(
+        "both sides have the same delayed events of {0}, which the receiver would then get twice"
+    )]
+    Duplicates(String),
     #[error(transparent)]
     Store(StoreFault),
 }
@@ -106,6 +110,7 @@ impl NamespaceError {
             Self::ForeignGroup { .. } => "choose --copy for it: each side then keeps its own groups".to_owned(),
             Self::Replicated(_) => "let the other sites catch up, delete the namespace, and restore it then".to_owned(),
             Self::Unfinished(_) => "wait for that command, repeat it, or add --cancel-unfinished".to_owned(),
+            Self::Duplicates(_) => "wait until they are due, or add --allow-duplicates if its handlers recognise an event by its id".to_owned(),
             _ => return None,
         })
     }

@@ -196,11 +196,14 @@ impl Plan {
             let name = dataset.to_string();
             unused.retain(|it| it.closeness(&name).is_none());
             // Waiting events are left behind only by name.
-            let has_own_group =
-                extent.groups.iter().any(|it| self.groups.get(it) == Some(&Users::Own));
+            let has_own_group = extent
+                .groups
+                .iter()
+                .any(|it| matches!(self.groups.get(it), Some(Users::Own | Users::Both)));
+            let leaves_the_rest = |it: &Choice| it.is_for_the_rest() && it.action == Action::Leave;
             let closest = choices
                 .iter()
-                .filter(|it| !(has_own_group && it.is_for_the_rest() && it.action == Action::Leave))
+                .filter(|it| !(has_own_group && leaves_the_rest(it)))
                 .filter_map(|it| Some((it.closeness(&name)?, it)))
                 .max_by_key(|(closeness, _)| *closeness);
             if let Some((_, choice)) = closest

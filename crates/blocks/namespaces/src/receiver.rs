@@ -1,43 +1,44 @@
-//! What a grant of a topic changes in the range that receives it.
+//! The range that receives a granted topic. Both functions take the whole store.
 
 use crate::{
-    catalog,
+    NamespaceError, catalog,
     tables::{Grant, MISSED, prefix_of},
 };
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, Write};
 
 const PAGE_ROWS: usize = 500;
 
-/// Clears the count of missed events, and drops the delayed events that the sender has too. `namespace create --copy` has given them to
-/// both sides, and the grant will bring them. Call it once every node of the whole `store` has heard of `grant`.
+async fn space_of(store: &Space, name: &str) -> Result<Space, StoreFault> {
+    Ok(store.under(prefix_of(catalog::get(store, name).await?.range)))
+}
+
+/// Clears the count of the events that the receiver has missed.
 ///
 /// # Errors
 /// When the store fails.
-pub async fn begin_receiving(store: &Space, grant: &Grant) -> Result<(), StoreFault> {
+pub async fn forget_missed(store: &Space, grant: &Grant) -> Result<(), NamespaceError> {
+    let Some((name, _)) = grant.topic() else { return Ok(()) };
+    let delete = Write::Delete { key: MISSED.key(&(name.clone(),)) };
+    space_of(store, &grant.to).await?.write(vec![delete]).await?;
+    Ok(())
+}
+
+/// Checks that `grant` will not bring a delayed event that the receiver already has from `namespace create --copy`.
+///
+/// # Errors
+/// If it will, or the store fails.
+pub async fn check_no_duplicates(store: &Space, grant: &Grant) -> Result<(), NamespaceError> {
     let Some((name, log)) = grant.topic() else { return Ok(()) };
-    let namespace = catalog::get(store, &grant.to).await?;
-    let receiver = store.under(prefix_of(namespace.range));
-    let sender = store.under(prefix_of(catalog::get(store, &grant.from).await?.range));
-    receiver.write(vec![Write::Delete { key: MISSED.key(&(name.clone(),)) }]).await?;
-    // Copies are not passed on, so its own receivers depend on its delayed events.
-    if namespace.grants.iter().any(|it| it.from == grant.to && it.granted == grant.granted) {
-        return Ok(());
-    }
+    let receiver = space_of(store, &grant.to).await?.snapshot(Level::Linearizable).await?;
+    let sender = space_of(store, &grant.from).await?.snapshot(Level::Linearizable).await?;
     let mut rest = log.delayed_of_broker();
     loop {
-        let page = receiver
-            .snapshot(Level::Linearizable)
-            .await?
-            .scan(&rest, PAGE_ROWS, Direction::Forward)
-            .await?;
+        let page = receiver.scan(&rest, PAGE_ROWS, Direction::Forward).await?;
         let Some(last) = page.entries.last() else { return Ok(()) };
         rest = rest.after(&last.key);
         let keys = Vec::from_iter(page.entries.into_iter().map(|it| it.key));
-        let of_sender = sender.snapshot(Level::Linearizable).await?.get_many(&keys).await?;
-        let twins = keys
-            .into_iter()
-            .zip(of_sender)
-            .filter(|(_, twin)| twin.as_ref().is_some_and(|it| log.has_delayed(&it.bytes)));
-        receiver.write(twins.map(|(key, _)| Write::Delete { key }).collect()).await?;
+        if sender.get_many(&keys).await?.iter().flatten().any(|it| log.has_delayed(&it.bytes)) {
+            return Err(NamespaceError::Duplicates(name.clone()));
+        }
     }
 }

@@ -9,6 +9,7 @@ use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
     output,
+    target::given_namespace,
 };
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE};
 use outrigger_keyspace::Space;
@@ -31,7 +32,7 @@ enum AppCommand {
 
 #[derive(Debug, clap::Args)]
 struct DeleteArgs {
-    /// The app; NAMESPACE/ID outside the default namespace.
+    /// The app; NAMESPACE/ID outside the default namespace, or that of the variable NAMESPACE.
     app: String,
     /// Only list what would be deleted.
     #[arg(long)]
@@ -55,7 +56,8 @@ pub(super) async fn run(args: AppArgs, context: Context) -> Outcome {
 }
 
 async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome {
-    let app = AppName::parse(args.app.trim(), DEFAULT_NAMESPACE);
+    let app =
+        AppName::parse(args.app.trim(), given_namespace(context).unwrap_or(DEFAULT_NAMESPACE));
     let mut removal = Removal::prepare(store, &BLOCKS, app).await?;
     if args.sole_owner {
         removal.assume_sole_owner();
@@ -84,10 +86,16 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
     args.common.data.check_stopped(&removal.space(), |running| running == app, context).await?;
     check_confirmed(
         args.yes,
-        format!("this deletes the data of {} for good, and its work in progress", args.app),
+        format!(
+            "this deletes the data of {} for good, and its work in progress",
+            app.storage_name()
+        ),
     )?;
     audit(store, "DeleteApp", context).await;
     removal.delete().await.map_err(store_failed)?;
-    output::note(&format!("{} is deleted; its data in external systems is not", args.app));
+    output::note(&format!(
+        "{} is deleted; its data in external systems is not",
+        app.storage_name()
+    ));
     Ok(ExitCode::SUCCESS)
 }

@@ -297,11 +297,14 @@ fn out_of_scope(resources: &[Resource], app: &AppSettings) -> Vec<String> {
 fn running_app(id: &str, layers: &Layers, context: &Context) -> Option<RunningApp> {
     let port = layers.entry("http.port").filter(|_| layers.is_set("http.port"));
     let port = port.and_then(|port| port.values.first()?.parse::<u16>().ok());
-    context.running_apps().find(|one| match port {
-        _ if layers.is_set("app.id") => one.app_id == id,
-        Some(port) => one.http_port == port,
-        None => true,
-    })
+    context
+        .running_apps()
+        .filter(|one| outrigger_command::target::is_meant(context, one, None))
+        .find(|one| match port {
+            _ if layers.is_set("app.id") => one.app_id == id,
+            Some(port) => one.http_port == port,
+            None => true,
+        })
 }
 
 fn explained(direction_name: &str, part: &PolicyPart) -> Value {

@@ -7,7 +7,9 @@ use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
     output::{self, Column, OutputFormat},
+    target::given_namespace,
 };
+use outrigger_kernel::{AppName, DEFAULT_NAMESPACE};
 use outrigger_keyspace::Space;
 use outrigger_namespaces::catalog;
 use outrigger_node::BLOCKS;
@@ -115,7 +117,7 @@ pub(super) async fn run(RestoredArgs { subcommand }: RestoredArgs, context: Cont
         Some(ruling) => selection.rule(space, ruling, &context).await,
         None => {
             let rows =
-                Vec::from_iter(selection.find(space).await?.iter().map(|(_, work)| {
+                Vec::from_iter(selection.find(space, &context).await?.iter().map(|(_, work)| {
                     row(work, if work.was_paused { "paused" } else { "waiting" })
                 }));
             output::rows(selection.common.output.format(), &COLUMNS, &rows);
@@ -157,21 +159,32 @@ fn refuse_lone_children(found: &[(Place, Unfinished)]) -> Result<(), Failure> {
 }
 
 impl Selection {
-    fn matches(&self, work: &Unfinished) -> bool {
-        let filters =
-            [(&self.app_id, &*work.app), (&self.kind, work.kind), (&self.name, &work.name)];
-        (self.ids.is_empty() || self.ids.contains(&work.id))
+    fn matches(&self, work: &Unfinished, namespace: Option<&str>) -> bool {
+        let app = AppName::from_storage_name(&work.app);
+        let is_of_app = match &self.app_id {
+            Some(id) => AppName::parse(id, namespace.unwrap_or(DEFAULT_NAMESPACE)) == app,
+            None => namespace.is_none_or(|it| app.is_in(it)),
+        };
+        let filters = [(&self.kind, work.kind), (&self.name, &*work.name)];
+        is_of_app
+            && (self.ids.is_empty() || self.ids.contains(&work.id))
             && filters.iter().all(|(wanted, own)| wanted.as_ref().is_none_or(|it| it == own))
     }
 
-    async fn find(&self, space: &Space) -> Result<Vec<(Place, Unfinished)>, Failure> {
+    async fn find(
+        &self,
+        space: &Space,
+        context: &Context,
+    ) -> Result<Vec<(Place, Unfinished)>, Failure> {
         let mut found = Vec::new();
         for range in catalog::spaces(space).await.map_err(store_failed)? {
             for recovery in BLOCKS.iter().filter_map(Block::recovery) {
                 let all = recovery.unfinished(&range, usize::MAX).await.map_err(store_failed)?;
                 let place = || Place { recovery, range: range.clone() };
                 found.extend(
-                    all.into_iter().filter(|work| self.matches(work)).map(|work| (place(), work)),
+                    all.into_iter()
+                        .filter(|work| self.matches(work, given_namespace(context)))
+                        .map(|work| (place(), work)),
                 );
             }
         }
@@ -182,7 +195,7 @@ impl Selection {
         if self.ids.is_empty() && !self.all {
             return Err(Failure::new("OUTR-0001", Exit::Usage, "name the ids, or give --all"));
         }
-        let mut found = self.find(space).await?;
+        let mut found = self.find(space, context).await?;
         if self.all {
             let matching = found.len();
             // These need a decision of their own.

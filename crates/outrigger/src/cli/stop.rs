@@ -66,8 +66,8 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
     for name in &names {
         match find(&context, name) {
             // Scripts for Dapr's CLI clean up with this command, whether the app still runs or not.
-            Err(_) if context.name == ProgramName::Dapr => {
-                output::note(&format!("no app called {name:?} is running here"));
+            Err(failure) if context.name == ProgramName::Dapr => {
+                output::note(failure.what());
             }
             found => chosen.push(found?),
         }

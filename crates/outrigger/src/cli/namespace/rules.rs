@@ -6,8 +6,8 @@ use outrigger_command::{Context, Outcome, output};
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{
-    NamespaceError, catalog,
-    receiver::begin_receiving,
+    catalog,
+    receiver::{check_no_duplicates, forget_missed},
     tables::{EVERY_APP, Grant, Granted},
 };
 use outrigger_resources::spellings;
@@ -85,6 +85,9 @@ pub(super) struct GrantArgs {
     /// Events that are published to this topic also arrive in the topic of the same name there.
     #[arg(long, value_name = "PUBSUB/TOPIC", group = "granted", value_parser = topic)]
     topic: Vec<Granted>,
+    /// Grant a topic even if `create --copy` has given the same delayed events to both sides.
+    #[arg(long)]
+    allow_duplicates: bool,
 }
 
 fn calls(text: &str) -> Result<Granted, &'static str> {
@@ -111,7 +114,7 @@ pub(super) async fn grant(
     store: &Space,
     context: &Context,
 ) -> Outcome {
-    let GrantArgs { named, to, calls, topic } = args;
+    let GrantArgs { named, to, calls, topic, allow_duplicates } = args;
     let grant = |granted: &Granted| Grant {
         from: named.name.clone(),
         to: to.clone(),
@@ -123,10 +126,13 @@ pub(super) async fn grant(
     }
     audit(store, if is_granted { "Grant" } else { "RevokeGrant" }, context).await;
     let grants = Vec::from_iter(calls.iter().chain(topic).map(grant));
+    for grant in grants.iter().filter(|_| is_granted && !allow_duplicates) {
+        check_no_duplicates(store, grant).await?;
+    }
     catalog::set_grants(store, &grants, is_granted).await?;
     context.world.sleep(HEARD_WITHIN).await;
     for grant in grants.iter().filter(|_| is_granted) {
-        begin_receiving(store, grant).await.map_err(NamespaceError::from)?;
+        forget_missed(store, grant).await?;
     }
     named.done(&format!("{} that to {to}", if is_granted { "grants" } else { "no longer grants" }))
 }
