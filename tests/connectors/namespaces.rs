@@ -5,8 +5,9 @@ use outrigger_tests::{
     App, Folder, Reply, Start,
     app::subscriptions,
     components::component,
+    eventually,
     orders::{outrigger, post},
-    servers::Redis,
+    servers::{Postgres, Redis},
 };
 use serde_json::json;
 
@@ -79,5 +80,31 @@ fn a_namespace_that_was_in_use_has_to_choose_its_names() -> Result<()> {
     let node = shop(&redis, &data, "live", &[("namespaceScoped", "false")]).ready()?;
     post(&node, "/v1.0/publish/pubsub/news", &json!(2))?;
     assert_eq!(redis.cli(&["xlen", "news"])?.trim(), "2");
+    Ok(())
+}
+
+#[test]
+fn a_standby_is_live_and_takes_over_with_the_names_of_its_namespace() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    let server = Postgres::shared()?;
+    for (namespace, topic) in [("shared", "news"), ("live", "livenews")] {
+        let (_, url) = server.database()?;
+        let mut holder = Start::sidecar("node").flag("--store", &url).ready()?;
+        outrigger(
+            &format!("namespace create live --data-dir {}", holder.data.display()),
+            &[("OUTRIGGER_STORE", url.clone()), ("HOME", holder.data.display().to_string())],
+        )?;
+        let data = Folder::new("standby")?;
+        let standby = shop(&redis, &data, namespace, &[]).flag("--store", &url).launch()?;
+        eventually("a live standby", || {
+            standby.get("/v1.0/healthz/outbound").ok().filter(|it| it.status == 204)
+        });
+        holder.stop()?;
+        eventually("the takeover", || {
+            standby.get("/v1.0/healthz").ok().filter(|it| it.status == 204)
+        });
+        post(&standby, "/v1.0/publish/pubsub/news", &json!(1))?;
+        assert_eq!(redis.cli(&["xlen", topic])?.trim(), "1");
+    }
     Ok(())
 }

@@ -38,7 +38,7 @@ mod standbys;
 pub use holder::{OpenError, has_store};
 pub use import::{ImportError, import};
 pub use replication::{Replication, Standby};
-pub use standbys::{STANDBY_INTERVAL, announce_standby, has_standby};
+pub use standbys::{STANDBY_INTERVAL, announce_standby, has_standby, read_as_standby};
 
 use clock::Clock;
 use committer::{Committer, Request};

@@ -3,6 +3,7 @@
 use crate::{Connect, OpenError, connection, schema};
 use outrigger_kernel::World;
 use std::time::Duration;
+use tokio_postgres::types::Type;
 
 /// How often a standby announces itself. `IS_RECENT` lets it miss one turn.
 pub const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,4 +34,20 @@ pub async fn has_standby(connect: &Connect, world: &dyn World) -> Result<bool, O
     let client = connection::open(connect, world).await?;
     Ok(schema::has_table(&client, "outrigger_standby").await?
         && client.query_typed_opt(IS_RECENT, &[]).await?.is_some())
+}
+
+/// Reads a short key that never expires, without holding the database.
+///
+/// # Errors
+/// When the database cannot be read.
+pub async fn read_as_standby(
+    connect: &Connect,
+    world: &dyn World,
+    key: &[u8],
+) -> Result<Option<Vec<u8>>, OpenError> {
+    let client = connection::open(connect, world).await?;
+    let row = client
+        .query_typed_opt("SELECT value FROM outrigger_entry WHERE key = $1", &[(&key, Type::BYTEA)])
+        .await?;
+    Ok(row.map(|it| it.get(0)))
 }

@@ -33,6 +33,8 @@ pub(crate) struct Home {
     namespaces: BTreeSet<String>,
     /// None is needed for the default namespace, which always has the common range.
     view: OnceLock<Arc<Prefixed>>,
+    /// The range that was found first.
+    range: OnceLock<u32>,
     pub(crate) placement: watch::Sender<Placement>,
     /// Why the process can no longer use its range.
     pub(crate) lost: SetOnce<NamespaceError>,
@@ -86,7 +88,6 @@ impl Home {
     ) -> Result<Infallible, NamespaceError> {
         let mut changes =
             Vec::from_iter(self.namespaces.iter().map(|name| catalog::watch(store, name)));
-        let mut first_range = None;
         loop {
             let rows = self.read(store).await;
             let mut placement = Placement::default();
@@ -101,7 +102,7 @@ impl Home {
                     );
                     placement.isolation = Isolation::Isolated { was_in_use: row.was_in_use };
                 }
-                if *first_range.get_or_insert(range) != range {
+                if *self.range.get_or_init(|| range) != range {
                     return Err(NamespaceError::Moved(name.clone()));
                 }
                 border.grants.extend(row.grants.iter().filter_map(|grant| grant.calls()));
@@ -113,7 +114,7 @@ impl Home {
             self.placement.send_replace(placement);
             // Last, so that whoever has read from the view finds the placement known.
             if let Some(view) = self.view.get() {
-                view.set_prefix(prefix_of(first_range.unwrap_or(COMMON)));
+                view.set_prefix(prefix_of(self.range.get().copied().unwrap_or(COMMON)));
             }
             Watch::any(&mut changes).await;
         }
@@ -179,6 +180,29 @@ impl Node {
         within(&*self.world, Deadline::after(&*self.world, KNOWN_WITHIN), home.until_known())
             .await
             .unwrap_or(Ok(()))
+    }
+
+    /// A standby has no store until it takes over, so it reads its namespace from the database. `None` if that is not possible.
+    #[cfg(feature = "postgres")]
+    pub(crate) async fn place_standby(&self, namespace: &str) -> Option<()> {
+        use outrigger_engine_postgres::read_as_standby;
+        use outrigger_keyspace::Record;
+        use outrigger_namespaces::tables::Namespace;
+
+        let home = &self.engines.home;
+        let name = namespace_or_default(namespace);
+        let stored = read_as_standby(&self.engines.database()?, &*self.world, &catalog::key(name))
+            .await
+            .ok()?;
+        let row = Namespace::decode_record(stored.unwrap_or_default().into()).ok()?;
+        let range = row.usable_range(name).ok()?;
+        home.range.set(range).ok()?;
+        let isolation = match range {
+            COMMON => Isolation::Shared,
+            _ => Isolation::Isolated { was_in_use: row.was_in_use },
+        };
+        home.placement.send_modify(|it| it.isolation = isolation);
+        Some(())
     }
 
     /// Refuses an app that does not belong into the range of this process.

@@ -342,6 +342,10 @@ impl Node {
             let was_placed = self.engines.home.is_known();
             match Sidecar::start(self, settings.clone(), when_taken).await {
                 Err(failure) if !was_placed && failure.code() == Placement::NEEDED => {
+                    #[cfg(feature = "postgres")]
+                    if Box::pin(self.place_standby(&settings.namespace)).await.is_some() {
+                        continue;
+                    }
                     tracing::warn!(
                         "waiting for the store, since {}; namespaceScoped avoids that",
                         failure.what()

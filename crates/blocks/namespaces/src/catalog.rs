@@ -35,6 +35,12 @@ pub async fn get(store: &Space, name: &str) -> Result<Namespace, StoreFault> {
     tables::read(store, &NAMESPACES, (name.to_owned(),)).await
 }
 
+/// The key of the namespace `name`.
+#[must_use]
+pub fn key(name: &str) -> bytes::Bytes {
+    NAMESPACES.key(&(name.to_owned(),))
+}
+
 /// Tells when the namespace `name` changes.
 #[must_use]
 pub fn watch(store: &Space, name: &str) -> Watch {

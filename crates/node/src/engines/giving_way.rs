@@ -12,7 +12,7 @@ use std::future::pending;
 const LOOKS: usize = 12;
 
 impl Engines {
-    fn database(&self) -> Option<Connect> {
+    pub(crate) fn database(&self) -> Option<Connect> {
         let DataLocation::Database(database) = &self.location else { return None };
         Some(connector(&Server::read(&database.url).ok()?, &self.host))
     }
