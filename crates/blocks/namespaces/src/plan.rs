@@ -6,7 +6,7 @@
 use crate::{
     NamespaceError, catalog,
     survey::{Extent, Rows, Survey, has_key_prefix, is_group_of},
-    tables::{COMMON, Phase},
+    tables::{COMMON, Namespace},
 };
 use outrigger_coordination::Registry;
 use outrigger_kernel::AppName;
@@ -157,11 +157,8 @@ impl Plan {
     ) -> Result<Self, NamespaceError> {
         catalog::check_new_name(name)?;
         let catalog = catalog::all(store).await?;
-        let has_left = |namespace: &str| {
-            catalog
-                .get(namespace)
-                .is_some_and(|it| matches!(it.phase(), Phase::Isolated | Phase::Deleted))
-        };
+        let has_left =
+            |namespace: &str| catalog.get(namespace).is_some_and(Namespace::has_left_common_range);
         let survey = Survey::read(rows).await?;
         let apps = survey.apps().into_iter().filter(|app| !has_left(app.namespace()));
         let (own, others) = apps.partition(|app| app.is_in(name));
@@ -176,7 +173,7 @@ impl Plan {
             if let Some(action) = traces.action(dataset, extent) {
                 plan.datasets.insert(dataset.clone(), (extent.clone(), action));
             }
-            for group in extent.groups.iter().filter(|_| is_shared(dataset)) {
+            for group in &extent.groups {
                 plan.groups.insert(group.clone(), traces.users(|app| is_group_of(group, app.id())));
             }
         }

@@ -106,6 +106,11 @@ pub enum Phase {
 }
 
 impl Namespace {
+    /// Whether its apps have left the common range for good.
+    pub(crate) fn has_left_common_range(&self) -> bool {
+        matches!(self.phase(), Phase::Isolated | Phase::Deleted)
+    }
+
     /// Where it is in its life.
     #[must_use]
     pub fn phase(&self) -> Phase {

@@ -9,7 +9,7 @@ mod rate;
 use crate::{
     CatalogFollower, NamespaceError,
     follower::Known,
-    tables::{COMMON, Phase, split_key},
+    tables::{COMMON, Namespace, split_key},
 };
 use bytes::Bytes;
 use meter::Meter;
@@ -226,11 +226,9 @@ impl Governor {
             .get(|it| range == COMMON || it.namespace_of(range).is_some())
             .await
             .map_err(CommitError::unreadable)?;
-        if range == COMMON {
+        let mut admitted = if range == COMMON {
             // Without the delay of other refusals, since the runtime keeps writing until it has this one.
             check_registrations(&known, &transaction)?;
-        }
-        let mut admitted = if range == COMMON {
             Ok(())
         } else {
             self.admit(&known, range, &transaction, origin).await
@@ -283,14 +281,10 @@ fn registered_namespaces(transaction: &Transaction) -> impl Iterator<Item = Stri
 
 /// A release that knows no isolation would run the apps of an isolated namespace without their data.
 fn check_registrations(known: &Known, transaction: &Transaction) -> Result<(), CommitError> {
-    let is_isolated = |name: &String| {
-        known
-            .catalog
-            .get(name)
-            .is_some_and(|it| matches!(it.phase(), Phase::Isolated | Phase::Deleted))
-    };
+    let has_left =
+        |name: &String| known.catalog.get(name).is_some_and(Namespace::has_left_common_range);
     registered_namespaces(transaction)
-        .find(is_isolated)
+        .find(has_left)
         .map_or(Ok(()), |name| Err(NamespaceError::Ignored(name).into_refusal()))
 }
 

@@ -126,13 +126,17 @@ pub(super) async fn grant(
     }
     audit(store, if is_granted { "Grant" } else { "RevokeGrant" }, context).await;
     let grants = Vec::from_iter(calls.iter().chain(topic).map(grant));
-    for grant in grants.iter().filter(|_| is_granted && !allow_duplicates) {
-        check_no_duplicates(store, grant).await?;
+    if is_granted && !allow_duplicates {
+        for grant in &grants {
+            check_no_duplicates(store, grant).await?;
+        }
     }
     catalog::set_grants(store, &grants, is_granted).await?;
     context.world.sleep(HEARD_WITHIN).await;
-    for grant in grants.iter().filter(|_| is_granted) {
-        forget_missed(store, grant).await?;
+    if is_granted {
+        for grant in &grants {
+            forget_missed(store, grant).await?;
+        }
     }
     named.done(&format!("{} that to {to}", if is_granted { "grants" } else { "no longer grants" }))
 }
