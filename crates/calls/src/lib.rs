@@ -14,6 +14,8 @@
 //! |---|---|
 //! | `invoke/` | one call: access list, headers, path, policy, attempts, both bodies; HTTP and gRPC |
 //! | `directory/` | which apps and endpoints exist, and the channel to each instance |
+//! | `directory/requirements.rs` | which version of an app gets a call |
+//! | `identity.rs` | which request a call is, and which attempt |
 //! | `peers/` | apps that another process or another host runs |
 //! | `discovery/` | [`discovery`]: the endpoints behind a name, from lists, DNS and the directory |
 //! | `http_client/` | connections, the outgoing request and its timeouts |

@@ -5,6 +5,14 @@
 //!
 //! Connectors connect lazily, so an unavailable system does not block start-up, and reconnect after a lost connection.
 //! Errors are reported within [`CONNECT_WITHIN`], with the cause and without secrets.
+//!
+//! | file | what |
+//! |---|---|
+//! | `metadata/` | the metadata keys of each component type |
+//! | `sharing.rs` | when two subscribers share a consumer group by accident |
+//! | `claim_check/` | large payloads in a folder or in S3 |
+//! | `kafka/backlog.rs`, `kafka/origin.rs` | how partitions share memory; which topic an offset belongs to |
+//! | `kafka/start.rs`, `kafka/assignment.rs` | where a consumer group begins; when it gives up a partition |
 #![deny(unsafe_code)]
 #![cfg_attr(
     not(all(feature = "redis", feature = "vault")),

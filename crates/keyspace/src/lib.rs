@@ -17,6 +17,12 @@
 //! - revisions grow by commit order; a snapshot never changes; a reader that saw a revision never sees an older one;
 //! - time enters a commit as data: a key is absent for everyone from the first commit stamped at or after its expiry;
 //! - everything has a bound ([`limits`]), and going over it is an error that names the bound and changes nothing.
+//!
+//! | file | what |
+//! |---|---|
+//! | `contract.rs`, `space.rs` | the interface of an engine; the transactions that blocks use |
+//! | `clock/sources.rs` | where the time comes from |
+//! | `space/availability.rs` | how a block stops waiting for an unreachable store |
 #![forbid(unsafe_code)]
 
 pub mod accepted;

@@ -9,6 +9,11 @@
 //! ```
 //!
 //! Rust programs can embed a runtime: [`Runtime`].
+//!
+//! | file | what |
+//! |---|---|
+//! | `lifecycle/` | start and shutdown |
+//! | `error_pages.rs` | the error codes of the binary, with their remedies |
 #![forbid(unsafe_code)]
 
 pub mod cli;

@@ -21,6 +21,7 @@
 //! | [`CallContext`] | `context.rs` | nothing: it carries deadline, criticality and idempotency |
 //! | [`Retry`], [`Restraint`], [`Matching`] | `retry.rs`, `matching.rs` | whether a failure is worth another attempt |
 //! | [`Backoff`] | `backoff.rs` | how long to wait before a retry |
+//! | `Pauses` | `pauses.rs` | how long the runtime's own loops wait after a failure |
 //! | [`Budget`] | `budget.rs` | whether there have been too many retries and hedges |
 //! | [`HedgeSettings`] | `hedge.rs` | when a slow attempt gets a hedge |
 //! | [`Attempts`] | `attempts.rs` | when the next attempt begins, with one count for retries and hedges |

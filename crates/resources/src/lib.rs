@@ -12,6 +12,14 @@
 //! - [`type_catalog`] knows the component types there are and where the systems behind them are to be found.
 //! - [`codes`] lists what can be wrong; [`render()`] shows an issue with its line and a caret.
 //!
+//! | file | what |
+//! |---|---|
+//! | `protection/` | which settings protect something, and which mistakes in them are refused |
+//! | `metadata_keys.rs` | the check of a component's metadata keys |
+//! | `load/folder.rs` | why a reload sees one version of the files |
+//! | `saga/` | the document that defines a saga |
+//! | `json.rs` | how a user's JSON is changed without rounding its numbers |
+//!
 //! ```
 //! use outrigger_resources::{parse, render};
 //! use std::path::Path;

@@ -20,6 +20,12 @@
 //! | [`errors`] | how an error is rendered, and the codes that belong to no block |
 //! | [`problems`], `backlog` | what is wrong and what waits, gathered from all blocks |
 //! | [`metrics`], [`trace`], [`observation`] | metrics, spans, and the reports from which counts are made |
+//! | `http/typed.rs`, `http/admin.rs` | how a route is declared; the token check of `Admin` and `Owner` routes |
+//! | `callbacks.rs` | which paths of an app are callbacks |
+//! | `calls/presence.rs` | whether an app is down or has failed a request |
+//! | `health/outages.rs` | when a dependency counts as unreachable, and where that shows |
+//! | `registry/forward.rs` | how the console reaches another process, for routes marked `console:` |
+//! | `recovery.rs` | the part of a block in a restore |
 //!
 //! Invariants: every request gets a response, with a stable code when it fails; nothing a client sends makes this crate
 //! panic, grow without bound or wait forever; a request that fails has written nothing.

@@ -7,7 +7,6 @@
 //! |---|---|
 //! | `slots.rs` | [`Slots`]: gives each slot of a group to one task of one process, with the fence for its commits |
 //! | `claims.rs` | how running work outlasts the ownership of its slot, and when another process takes it over |
-//! | `pauses.rs` | [`Pauses`]: the backoff of a retry loop |
 //! | `standby.rs` | when a process that a rollout holds back takes part in a group |
 //! | `timers.rs` | [`Timers`]: waits for the rows of a table that is ordered by due time |
 //! | `scan.rs` | [`Scan`]: reads a range of a table, within a limit of rows and bytes |

@@ -15,6 +15,7 @@
 //! | `table.rs` | the actors of a type in this process |
 //! | `turn.rs` | turns, activation and deactivation |
 //! | `write.rs` | [`Actors::write`]: the condition of an actor's writes |
+//! | `api/fence.rs` | why a replaced host cannot save an actor's state |
 //! | `reminders.rs`, `timers.rs` | calls at set times: stored, and in memory |
 //!
 //! **A replaced instance cannot write.** Apps cache state, and their writes do not say which turn they belong to. So a fence

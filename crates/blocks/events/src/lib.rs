@@ -9,6 +9,22 @@
 //!   verdicts --> one commit for all that came meanwhile: cursor, failed messages, dead letters
 //! ```
 //!
+//! | file | what |
+//! |---|---|
+//! | `publish.rs`, `identity.rs` | appending to a topic; what identifies an event |
+//! | `later.rs` | when a delayed event is published |
+//! | `relay/` | who publishes a stored event to an external broker, and what happens if the broker refuses it |
+//! | `groups.rs` | where the group of a trigger begins, and when a `{uuid}` group ends |
+//! | `dispatch/` | reading a topic for one group; `inheritance.rs` has what a renamed group keeps |
+//! | `member/` | when a group passes to another process |
+//! | `delivery/fate.rs` | whether an event is retried or becomes a dead letter, for every broker and receiver |
+//! | `ledger/parking.rs`, `ledger/spill.rs` | how a failed event waits for its next attempt; why a failing key blocks no other key |
+//! | `external/driver/` | how the events of an external broker are read and settled |
+//! | `sweep.rs` | how retention removes old events |
+//! | `claim_check/` | how large payloads travel by reference |
+//! | `api/deliver/` | calling the app; `in_process.rs` serves pull, triggers and saga replies |
+//! | `api/upcast.rs` | how an event of an older schema version is converted |
+//!
 //! ## Guarantees
 //!
 //! - **At least once.** A message whose publish succeeded is delivered to every group until a consumer of the group

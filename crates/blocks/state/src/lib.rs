@@ -8,6 +8,15 @@
 //!   apply([set, delete, ..]) ----> every etag checked against the state before the request ---> one commit
 //! ```
 //!
+//! | file | what |
+//! |---|---|
+//! | `apply.rs`, `stored_key.rs` | how changes become one commit; the format of a stored key |
+//! | `capabilities.rs` | what a store can do, and what each feature needs |
+//! | `encryption.rs` | how values are encrypted |
+//! | `query/`, `api/search.rs` | what a query matches; how its results are paged |
+//! | `cache/` | how old a cached value can be, and how a pending write is flushed |
+//! | `api/outbox_publisher/` | how the outbox of an external store is ordered and taken over |
+//!
 //! Invariants:
 //!
 //! - An etag is the revision of the commit that last wrote the key, in decimal. No two values of a key ever share one,

@@ -18,6 +18,7 @@
 //! | `tables/` | the stored tables and records |
 //! | `turn/` | the result of a turn: pure |
 //! | `runner/` | the task that drives one instance |
+//! | `runner/activities.rs` | why an activity starts once |
 //! | `admission.rs`, `limits.rs` | when a turn or activity may start; the queues of instances that wait for that |
 //! | `workers.rs`, `activity.rs`, `refusal.rs` | the connected workers, and their work in flight |
 //! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
