@@ -9,21 +9,10 @@
 //!     +- Sidecar of app B -- ...
 //! ```
 //!
-//! | file | what |
-//! |---|---|
-//! | `blocks/` | the list of blocks |
-//! | `settings/catalogue.rs` | every setting and flag |
-//! | `components/backend.rs` | whether a component is served by the key space or by a connector |
-//! | `check/` | what `outrigger check` finds, apart from unknown names |
-//! | `leftovers.rs` | when a start is refused because it would strand work |
-//! | `reload.rs`, `reload/handover.rs` | reloading resources; when a reload is postponed |
-//! | `home.rs` | which range of the store a process has |
-//! | `peers/remote/` | the store and the processes of other hosts; `binding.rs` binds a host to a namespace |
-//! | `peers/remote/hosts/locate.rs` | how a runtime is reached through a second node |
-//! | `peers/direct.rs` | calling the apps of other hosts without the store |
-//! | `peers/subscriptions.rs` | how the connections of a consumer group outlast the restart of a node |
-//! | `cluster/` | how a data folder becomes the node of a cluster |
-//! | `backups/` | how backups are scheduled and restored |
+//! - Start: `blocks/` lists the blocks, `settings/` has every flag, and `components/backend.rs` chooses between store and connector.
+//! - Refusals: `check/` for `outrigger check`, `leftovers.rs` for a start, `reload/handover.rs` for a postponed reload.
+//! - Data: `home.rs` has this process's range of the store, `cluster/` makes a folder a node, `backups/` schedules and restores.
+//! - Other hosts: `peers/remote/` reaches their store and processes, and `peers/direct.rs` calls their apps without the store.
 //!
 //! The invariant: this crate is the only one that knows both a concrete engine and the API. What is
 //! built here is handed down as a key space, a world, a directory; nothing below looks back up.
