@@ -1,6 +1,8 @@
-//! The generated reference pages: command line, settings, metadata keys, error codes and metrics, as the binary prints them.
+//! The generated reference pages: command line, settings, metadata keys, error codes, admin routes and metrics, as the binary prints them.
 //!
 //! `docs` writes the pages; `docs --check` compares them.
+
+mod admin_routes;
 
 use crate::shell;
 use anyhow::{Context, Result, bail};
@@ -19,7 +21,16 @@ const HOME: &str = "docs/reference";
 type Render = fn(&Path) -> Result<String>;
 
 /// File name, title, introduction and generator of each page.
-const PAGES: [(&str, &str, &str, Render); 7] = [
+const PAGES: [(&str, &str, &str, Render); 8] = [
+    (
+        "admin-routes.md",
+        "Admin routes",
+        "A runtime that has an [admin token](../operate/tokens.md#the-admin-token) serves its admin routes only to requests \
+         with that token in the header `outrigger-admin-token`. A [console](../operate/console.md) token with the role `write` is accepted \
+         there too, except on the routes that manage tokens. Other requests get 403 `ERR_ADMIN_TOKEN_REQUIRED`. \
+         A runtime without an admin token serves these routes to every client of its API.",
+        |binary| admin_routes::tables(&serde_json::from_str(&openapi(binary)?)?),
+    ),
     (
         "cli.md",
         "Command line",

@@ -2,9 +2,10 @@
 //!
 //! `cargo xtask VERB` runs this program. There are no shell scripts beside it, so that a task is read, reviewed and
 //! type-checked like the rest. A verb either checks and never writes to the tree (`tidy`, `deny`, `ci`, `test`, `bench
-//! --check`, `examples`) or writes files and lists them (`docs`, `console`, `dist`, `bench --save`).
+//! --check`, `examples`) or writes files and lists them (`docs`, `book`, `console`, `dist`, `bench --save`).
 
 mod bench;
+mod book;
 mod checked;
 mod clients;
 mod console;
@@ -12,12 +13,14 @@ mod deny;
 mod dist;
 mod docs;
 mod examples;
+mod markdown;
 mod shell;
 mod sim;
 mod test;
 mod tidy;
 mod tools;
 mod torture;
+mod tree;
 
 use anyhow::{Result, bail};
 use std::{path::PathBuf, process::ExitCode};
@@ -25,7 +28,7 @@ use std::{path::PathBuf, process::ExitCode};
 const USAGE: &str = "\
 usage: cargo xtask VERB
 
-  tidy            rules that need no compiler: layers, names, file heads, sizes
+  tidy            rules that need no compiler: layers, names, file heads, sizes, links
   deny            licences, sources and duplicate versions of the dependencies
   advisories      known vulnerabilities of the dependencies; needs the network
   test            everything a change must pass; installs what the tests need
@@ -35,6 +38,7 @@ usage: cargo xtask VERB
   ci              another name for `test`
   docs            write the generated reference pages
   docs --check    fail when a generated page is not what the code says
+  book            build the manual as a site with search, in target/book/site, and check its links
   console         build the page of the web console; --check only checks it
   console --journeys  use the console in Chromium, and write docs/console.png
   clients         lint, type-check and test the client libraries
@@ -69,6 +73,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "deny" => deny::run(),
         "advisories" => deny::advisories(),
         "test" | "ci" => test::run(rest),
+        "book" => book::run(),
         "clients" => clients::run(),
         "console" => console::run(rest),
         "dist" => dist::run(rest),

@@ -117,6 +117,21 @@ pub(crate) fn ruff() -> Result<String> {
     Ok(format!("{TOOLS}/ruff/bin/ruff"))
 }
 
+/// Installs mdBook, and returns the program.
+pub(crate) fn mdbook() -> Result<String> {
+    fs::create_dir_all(TOOLS)?;
+    conda("mdbook", &["mdbook=0.5.2"])?;
+    Ok(format!("{TOOLS}/mdbook/bin/mdbook"))
+}
+
+/// Installs the library that draws the manual's diagrams, by the lock file in `folder`, and returns its script.
+pub(crate) fn mermaid(folder: &str) -> Result<PathBuf> {
+    fs::create_dir_all(TOOLS)?;
+    python()?;
+    javascript(&node()?, "mermaid", folder)?;
+    Ok(format!("{TOOLS}/mermaid/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js").into())
+}
+
 /// Installs the `llvm-profdata` of rustc's LLVM version, and answers where it is.
 pub(crate) fn llvm_profdata() -> Result<String> {
     let compiler = shell::output(&mut shell::command("rustc", &["-vV"]))?;

@@ -7,6 +7,7 @@
 //! | lints, tests of the crates | footguns named in `clippy.toml`, and those that Ruff finds in Python; regressions, at the lowest level that can fail |
 //! | doc tests | examples that do not compile |
 //! | generated pages | a stale reference |
+//! | the manual as a site | a page that does not render, a dead link |
 //! | end to end, examples | a promise to a real client that does not hold |
 //!
 //! Tests often wait and large crates compile on one core, so steps overlap. Tests that depend on real time have the
@@ -27,6 +28,7 @@ mod slow;
 pub(crate) mod tally;
 
 use crate::{
+    book,
     checked::{self, TestProgram},
     clients, console, deny, docs, examples,
     shell::{self, step},
@@ -92,6 +94,7 @@ fn usual() -> Result<Tally> {
                 tools::install()?;
                 tools::debian_if_root(console::browser_packages())
             })?;
+            step("the manual as a site", book::run)?;
             step("the console's page", console::check)?;
             step("lints of the client libraries", clients::check)
         });

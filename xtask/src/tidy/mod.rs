@@ -4,12 +4,12 @@
 //! rules run before the task fails, so one run shows every finding.
 
 mod layers;
-mod links;
 mod modules;
+mod pages;
 mod text;
 
-use crate::shell;
-use anyhow::{Context, Result, bail};
+use crate::{shell, tree::Tree};
+use anyhow::{Result, bail};
 use std::path::{Path, PathBuf};
 
 /// A file of the tree as tidy sees it.
@@ -29,12 +29,16 @@ impl Source {
 }
 
 pub(crate) fn run() -> Result<()> {
-    let paths = listed()?;
+    let tree = Tree::of_repository()?;
+    let paths: Vec<PathBuf> = tree.paths().map(Path::to_owned).collect();
     let mut findings = text::blobs(&paths);
-    let sources: Vec<Source> = paths.into_iter().filter_map(read).collect();
+    let sources: Vec<Source> = tree
+        .texts()
+        .map(|(path, text)| Source { path: path.to_owned(), text: text.to_owned() })
+        .collect();
     findings.extend(layers::check(&sources)?);
     findings.extend(modules::forgotten(&sources));
-    findings.extend(links::broken(&sources));
+    findings.extend(pages::check(&tree));
     for source in &sources {
         findings.extend(text::check(source));
     }
@@ -49,18 +53,4 @@ pub(crate) fn run() -> Result<()> {
         shell::say(&format!("    tidy: {finding}"));
     }
     bail!("{} findings", findings.len())
-}
-
-/// Every file that is or would be committed. Asking git keeps build products and tools out without a list of our own.
-fn listed() -> Result<Vec<PathBuf>> {
-    let arguments = ["ls-files", "--cached", "--others", "--exclude-standard"];
-    let text = shell::output(&mut shell::command("git", &arguments))
-        .context("tidy asks git which files belong to the project")?;
-    Ok(text.lines().map(PathBuf::from).filter(|path| path.is_file()).collect())
-}
-
-/// The text of a file, or `None` for a binary file.
-fn read(path: PathBuf) -> Option<Source> {
-    let text = std::fs::read_to_string(Path::new(&path)).ok()?;
-    Some(Source { path, text })
 }
