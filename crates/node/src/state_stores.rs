@@ -8,9 +8,11 @@ use super::{
 };
 use crate::settings::app::AppSettings;
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_events::Relay;
 use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_resources::{Body, type_catalog::Block};
+use outrigger_server::Adopts;
 use outrigger_state::{
     AnyStore, Capability, Encryption, KeyPrefix, Store, StoredKey,
     api::{
@@ -112,6 +114,38 @@ impl Node {
         has_cache.then(|| self.engines.space(Backend::Engine)).transpose()
     }
 
+    /// Whether events that only the secondary key of `store` decrypts wait in the embedded store: in the outbox of the component `name`, or
+    /// in an outbox that it adopts.
+    pub async fn outbox_needs_secondary_key(
+        &self,
+        app: &AppSettings,
+        name: &str,
+        store: &OpenStateStore,
+    ) -> Result<bool, Failure> {
+        let loaded = self.resources.read(&app.resources);
+        let heirs = Vec::from_iter(loaded.resources.iter().filter_map(|it| match &it.body {
+            Body::Component(it) if it.head.name == name && it.entry(Adopts::SETTING).is_some() => {
+                Some(it)
+            }
+            _ => None,
+        }));
+        let space = match &store.store {
+            AnyStore::Embedded(store) => store.space().clone(),
+            // Such a store needs no data folder, so none is opened.
+            AnyStore::External(_) if heirs.is_empty() => return Ok(false),
+            AnyStore::External(_) => self.engines.space(Backend::Engine)?,
+        };
+        let is_own =
+            |outbox: &str| outbox == name || heirs.iter().any(|it| Adopts::answers_to(it, outbox));
+        let needs_key = |payload: &[u8]| store.encryption.needs_secondary(payload);
+        let found =
+            Relay::has_encrypted(&space, &app.namespace, &app.id, &is_own, &needs_key).await;
+        found.map_err(|error| {
+            Failure::new("OUTR-0030", Exit::Failed, format!("the outbox of {name} cannot be read"))
+                .why(error)
+        })
+    }
+
     async fn open_state(
         &self,
         app: &AppSettings,
@@ -147,8 +181,11 @@ impl Node {
             if block == Some(Block::State) {
                 known.push(component.head.name.clone());
                 component.head.scopes.clear();
-                // No broker is built, so an outbox would be reported as broken.
-                component.metadata.retain(|entry| !entry.name.to_lowercase().starts_with("outbox"));
+                // No broker is built, so an outbox would be reported as broken. Without an outbox, `adopts` would be refused.
+                component.metadata.retain(|entry| {
+                    let name = entry.name.to_lowercase();
+                    !name.starts_with("outbox") && name != Adopts::SETTING
+                });
             }
             block == Some(Block::SecretStores)
                 || component.head.name == name

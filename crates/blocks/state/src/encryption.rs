@@ -174,6 +174,15 @@ impl Encryption {
         is_encrypted && parse(&item.data).is_some_and(|(sealed, _)| key.decrypt(&sealed).is_some())
     }
 
+    /// Whether only the secondary key decrypts `stored`.
+    #[must_use]
+    pub fn needs_secondary(&self, stored: &[u8]) -> bool {
+        let Some((sealed, _)) = parse(stored) else { return false };
+        let decrypts = |key: &EncryptionKey| key.decrypt(&sealed).is_some();
+        !self.primary.as_ref().is_some_and(decrypts)
+            && self.secondary.as_ref().is_some_and(decrypts)
+    }
+
     fn keys(&self) -> impl Iterator<Item = &EncryptionKey> {
         self.primary.iter().chain(&self.secondary)
     }

@@ -88,7 +88,7 @@ mod walk;
 
 pub use apply::{OPERATIONS_MAX, expiry};
 pub use block::StateBlock;
-pub use cache::{Cache, CacheSettings, TRUSTED_FOR, Writing, has_pending_write};
+pub use cache::{Cache, CacheSettings, TRUSTED_FOR, Writing, has_pending_write, is_flushed_within};
 pub use capabilities::{Capabilities, Capability, Feature, Lacking};
 pub use change::{Change, Concurrency, Delete, Set, Ttl};
 pub use counter::{Tally, counter_of};

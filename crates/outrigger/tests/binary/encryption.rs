@@ -211,6 +211,98 @@ fn rotate_with_a_pending_write(keys: &[&str]) {
     assert!(stderr(&done).contains("wait in a cache"), "{}{}", stdout(&done), stderr(&done));
 }
 
+/// Writes the file of the component `name`.
+fn component(sandbox: &Sandbox, name: &str, kind: &str, entries: &[(&str, &str)]) {
+    let entries =
+        Vec::from_iter(entries.iter().map(|(name, value)| json!({"name": name, "value": value})));
+    let document = json!({
+        "apiVersion": "dapr.io/v1alpha1", "kind": "Component", "metadata": {"name": name},
+        "spec": {"type": kind, "version": "v1", "metadata": entries},
+    });
+    sandbox.file(&format!("resources/{name}.yaml"), &document.to_string());
+}
+
+#[test]
+fn an_event_in_the_embedded_outbox_with_the_old_key_stops_the_rotation() {
+    // A broker that never responds.
+    let broker = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = broker.local_addr().unwrap().to_string();
+    let old = "a1".repeat(16);
+    let new = "b2".repeat(16);
+    for metadata in [json!({}), json!({"deliverAfter": "1h"})] {
+        let sandbox = Sandbox::new();
+        component(&sandbox, "bus", "pubsub.redis", &[("redisHost", &address)]);
+        let declare = |name: &str, primary: &str, secondary: &str, more: &[(&str, &str)]| {
+            let entries = [
+                ("outboxPublishPubsub", "bus"),
+                ("outboxPublishTopic", "saved"),
+                ("encryptOutbox", "true"),
+                ("primaryEncryptionKey", primary),
+                ("secondaryEncryptionKey", secondary),
+            ];
+            component(&sandbox, name, "state.outrigger", &[&entries, more].concat());
+        };
+        let reencrypt =
+            |name| sandbox.output(&[["state", "reencrypt", name, "--app-id=app"], FLAGS].concat());
+        declare("db", &old, &new, &[]);
+        let (running, port) = sandbox.sidecar(&[&FLAGS[..], &["--components=real"]].concat());
+        let upsert = json!({"operation": "upsert", "request": {"key": "k", "value": 1, "metadata": metadata}});
+        let body = json!({"operations": [upsert]}).to_string();
+        assert_eq!(http(port, "POST", "/v1.0/state/db/transaction", &body).status, 204);
+        let done = reencrypt("db");
+        assert!(done.status.success(), "an event with the primary key may wait: {done:?}");
+        drop(running);
+
+        declare("db", &new, &old, &[]);
+        declare("heir", &new, &old, &[("adopts", "embedded:db")]);
+        for name in ["db", "heir"] {
+            let done = reencrypt(name);
+            assert!(
+                stderr(&done).contains("still need the secondary key"),
+                "{name}, {metadata}: {done:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_copy_does_not_miss_the_pending_writes_of_a_cache() {
+    let sandbox = Sandbox::new();
+    let declare_cache = |interval| {
+        let entries = [("store", "db"), ("writes", "back"), ("flushInterval", interval)];
+        component(&sandbox, "statestore", "state.cached", &entries);
+    };
+    let copy = |more: &[&str]| sandbox.output(&[&["state", "copy"], more, &FLAGS].concat());
+    for name in ["db", "copy", "unrelated"] {
+        component(&sandbox, name, "state.outrigger", &[]);
+    }
+    // The pause after a flush holds the next write back.
+    let start_and_flush = |key: &str| {
+        let (running, port) = sandbox.sidecar(&FLAGS);
+        assert_eq!(set(port, key, "1"), 204);
+        eventually("a flush", || {
+            http(port, "GET", &format!("/v1.0/state/db/{key}"), "").status == 200
+        });
+        (running, port)
+    };
+
+    declare_cache("3s");
+    let (running, port) = start_and_flush("a");
+    assert_eq!(set(port, "a", "2"), 204);
+    let done = copy(&["db", "copy"]);
+    assert_eq!(http(port, "GET", "/v1.0/state/copy/a", "").body, "2", "{done:?}");
+    running.stop();
+
+    declare_cache("1m");
+    let (running, port) = start_and_flush("b");
+    assert_eq!(http(port, "DELETE", "/v1.0/state/statestore/a", "").status, 204);
+    drop(running);
+    let done = copy(&["db", "copy", "--prune"]);
+    assert!(!done.status.success() && stderr(&done).contains("has not flushed"), "{done:?}");
+    assert!(copy(&["db", "copy", "--partial"]).status.success());
+    assert!(copy(&["copy", "unrelated"]).status.success());
+}
+
 #[test]
 fn a_running_runtime_without_keys_stops_writing_once_another_encrypts() {
     let sandbox = Sandbox::new();

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::error::Error;
 
 /// The metadata entry of a message whose payload is encrypted.
-const ENCRYPTED: &str = "relay.encrypted";
+pub(super) const ENCRYPTED: &str = "relay.encrypted";
 
 /// Why a payload cannot be encrypted or decrypted.
 pub type CipherError = Box<dyn Error + Send + Sync>;

@@ -14,6 +14,7 @@
 
 mod batches;
 mod cipher;
+mod encrypted;
 mod outbox;
 mod outgoing;
 mod refusals;

@@ -44,7 +44,7 @@ use xxhash_rust::xxh3::xxh3_128;
 /// How the name of a broker begins that holds an outbox. No component has a colon in its name.
 pub(crate) const OUTBOX: &str = "outbox:";
 /// The group that reads the topic of a relay.
-const GROUP: &str = "relay";
+pub(super) const GROUP: &str = "relay";
 /// The ordering key of all relayed messages.
 const IN_ORDER: &str = "relay";
 /// The metadata entry that carries a relayed message's original key.

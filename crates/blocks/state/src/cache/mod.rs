@@ -13,9 +13,11 @@
 
 mod invalidation;
 mod queue;
+mod unflushed;
 mod write_back;
 
 pub use invalidation::Writing;
+pub use unflushed::is_flushed_within;
 pub use write_back::has_pending_write;
 pub(crate) use write_back::{backlog, flushers};
 

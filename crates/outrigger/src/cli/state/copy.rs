@@ -14,7 +14,7 @@ mod entries;
 mod journal;
 mod passes;
 
-use super::bulk::{update_mark, with_node};
+use super::bulk::{failed, update_mark, with_node};
 use journal::Journal;
 use outrigger_command::{
     Context, Outcome,
@@ -22,14 +22,17 @@ use outrigger_command::{
     output::{self, OutputArgs},
 };
 use outrigger_kernel::{Mono, TokioWorld, World};
+use outrigger_keyspace::Space;
 use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
-use outrigger_state::{AnyStore, KEY_SEPARATOR, has_pending_write};
+use outrigger_state::{AnyStore, KEY_SEPARATOR, is_flushed_within};
 use serde::Serialize;
 use serde_json::json;
-use std::{collections::BTreeSet, process::ExitCode, sync::Arc};
+use std::{collections::BTreeSet, process::ExitCode, sync::Arc, time::Duration};
 
 /// Prefix of a component name that selects the component's entries in the embedded store.
 const EMBEDDED: &str = "embedded:";
+/// How long a copy waits for write-back caches: their longest `flushInterval`, and time for the flush.
+const FLUSHED_WITHIN: Duration = Duration::from_secs(90);
 
 /// Copy all entries of one state store to another, while apps use them.
 ///
@@ -52,7 +55,7 @@ pub(super) struct CopyArgs {
     /// Delete all entries of the target that the source lacks, under the key prefixes that the source has.
     #[arg(long, conflicts_with = "keep_existing")]
     prune: bool,
-    /// Succeed although the source has sets, maps or waiting events, which are not copied.
+    /// Succeed although the source has sets, maps, waiting events or pending writes of a cache, which are not copied.
     #[arg(long)]
     partial: bool,
     #[command(flatten)]
@@ -112,10 +115,8 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         };
         let (source, target) = (find(from).await?, find(to).await?);
         warn(&args, &source, &target);
-        if let Some(space) = node.space_of_caches(app)?
-            && has_pending_write(&space, "", |_| true).await == Ok(true)
-        {
-            output::note("Writes wait in a cache. They are copied only once they are flushed.");
+        if let Some(space) = node.space_of_caches(app)? {
+            await_caches(&args, &space, &source.store).await?;
         }
         let mut copy = Copy {
             journal: Journal::open(node, &args, &source, &target).await?,
@@ -149,6 +150,24 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
     let (counts, left_out) = copied.await?;
     report(&args, &counts, &left_out);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Waits until `source` has the writes that its caches have acknowledged. Without them the copy would have outdated values.
+async fn await_caches(args: &CopyArgs, space: &Space, source: &AnyStore) -> Result<(), Failure> {
+    let name = args.from.trim_start_matches(EMBEDDED);
+    if is_flushed_within(space, name, source, Duration::ZERO).await == Ok(true) {
+        return Ok(());
+    }
+    output::note("Writes wait in a cache. They are copied only once they are flushed.");
+    if args.dry_run || args.partial {
+        return Ok(());
+    }
+    let is_flushed = is_flushed_within(space, name, source, FLUSHED_WITHIN).await;
+    if is_flushed.map_err(|error| failed(name, "read", &error))? {
+        return Ok(());
+    }
+    Err(failed(name, "copied", &"a write-back cache has not flushed its writes")
+        .help("keep a runtime with the cache running until they are flushed; --partial copies without them"))
 }
 
 fn report(args: &CopyArgs, counts: &Counts, left_out: &[String]) {

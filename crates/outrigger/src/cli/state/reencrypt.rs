@@ -14,7 +14,11 @@ use outrigger_command::{
     output::{self, OutputArgs},
 };
 use outrigger_kernel::World;
-use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
+use outrigger_node::{
+    Node,
+    settings::{app::AppSettings, flags::Flags},
+    state_stores::OpenStateStore,
+};
 use outrigger_state::{
     AnyStore, Encryption, Item, Listed, StoredKey, api::OutboxPublisher, has_pending_write,
 };
@@ -82,7 +86,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
         }
         let counters = counters::encrypt_all(name, &store, args.dry_run).await?;
         all = Counts { read: all.read + counters, written: all.written + counters };
-        check_outbox(name, &store).await?;
+        check_outbox(node, app, name, &store).await?;
         finish(&args, &store, all.read, Arc::clone(&world) as _).await?;
         Ok((all, store.prefix))
     });
@@ -211,15 +215,21 @@ fn is_encryptable(key: StoredKey<'_>) -> bool {
 }
 
 /// Fails while events of an outbox need the secondary key. Only their publisher may write them.
-async fn check_outbox(name: &str, store: &OpenStateStore) -> Result<(), Failure> {
+async fn check_outbox(
+    node: &Node,
+    app: &AppSettings,
+    name: &str,
+    store: &OpenStateStore,
+) -> Result<(), Failure> {
     let is_waiting = |it: &Listed| OutboxPublisher::owns(&it.key) && needs_old_key(store, &it.item);
     let waiting = store.store.walk(StoredKey::OUTBOXES).find(is_waiting).await;
-    if waiting.map_err(|error| failed(name, "read", &error))?.is_none() {
+    let waiting = waiting.map_err(|error| failed(name, "read", &error))?;
+    if waiting.is_none() && !node.outbox_needs_secondary_key(app, name, store).await? {
         return Ok(());
     }
     let why = "events that wait in its outbox still need the secondary key";
     Err(failed(name, "encrypted anew", &why)
-        .help("keep that key until the broker has taken the events"))
+        .help("keep that key until the broker has taken the events, including delayed events"))
 }
 
 fn needs_old_key(store: &OpenStateStore, item: &Item) -> bool {
