@@ -24,7 +24,7 @@ const FLAWLESS_OUTCOMES: u64 = 500;
 /// The first bucket that can count as slow: above 27 ms. Below that, scheduling decides more than the app.
 const SLOW_MIN: usize = 20;
 /// The first that can count as hanging: above 4.9 s.
-const HANGING_MIN: usize = 50;
+pub(crate) const HANGING_MIN: usize = 50;
 /// The share of slow outcomes below which latency is not judged, since a few slow ones come together.
 const SLOW_SHARE_MIN: f64 = 0.05;
 /// The timed outcomes that each version needs for that. With fewer, the share must be larger by as much.

@@ -167,6 +167,9 @@ impl Judge<'_> {
             _ if let Some(it) = trials.iter().find(|it| it.hangs()) => {
                 format!("the end of {} that hang at {version}", it.name)
             }
+            _ if let Some(it) = trials.iter().find(|it| it.has_never_ended()) => {
+                format!("the end of the first of the {} at {version}", it.name)
+            }
             _ if phase == Phase::Baking && rollout.bake_ms == 0 => return None,
             _ if count < *outcomes_min => {
                 format!("calls or events: {version} has had {count} of {outcomes_min}")

@@ -267,3 +267,18 @@ fn a_version_without_a_worker_does_not_win() {
     assert_eq!(next(MINUTE / 2), Next::Wait("a worker of workflows at 2".to_owned()));
     assert!(matches!(next(MINUTE), Next::Become(it) if it.cause().contains("no worker")));
 }
+
+#[test]
+fn work_without_a_baseline_has_to_end_once_before_the_version_wins() {
+    let baking = Rollout { phase: Phase::Baking.into(), bake_ms: 0, ..plan(&[(0.0, 1)]) };
+    let now = Wall(60 * MINUTE);
+    let next = |all: &[Report; 2]| baking.next(&baking.seen(all), now, None, true);
+    let long = Duration::from_secs(1_800);
+    for source in [Source::Work(outrigger_calls::WorkKind::Jobs), Source::Event(1)] {
+        let mut all = reports(0, now.0);
+        all[1].counts.change(source, |it| it.record_open(long));
+        assert!(matches!(next(&all), Next::Wait(it) if it.starts_with("the end of the first")));
+        all[1].counts.change(source, |it| it.record(now, Some(long), false));
+        assert!(matches!(next(&all), Next::Become(it) if it.phase() == Phase::Done));
+    }
+}

@@ -1,7 +1,7 @@
 //! [`Trial`]: what a rollout knows about one kind of work, and what follows from it.
 
 use crate::{
-    comparison::{Comparison, compare},
+    comparison::{Comparison, HANGING_MIN, compare},
     counts::{Kind, bucket, sum_from},
     seen::Seen,
     tables::{Counts, Outcomes, Rollout},
@@ -69,7 +69,7 @@ impl Rollout {
             let new_ever = of_new(&new_ever);
             let old_ever = of_old(&old_ever);
             let count = new_ever.count + if kind == Kind::NewTopics { 0 } else { old_ever.count };
-            (count > 0).then(|| Trial {
+            let trial = Trial {
                 kind,
                 name,
                 new_now: of_new(&seen.new.counts),
@@ -78,7 +78,8 @@ impl Rollout {
                 old_ever,
                 needed: if count * RARE < total { FEW } else { self.outcomes_min },
                 was_checked: self.checked.contains(&kind.number()),
-            })
+            };
+            (count > 0 || trial.has_never_ended()).then_some(trial)
         };
         Kind::ALL.into_iter().filter_map(trial).collect()
     }
@@ -114,6 +115,14 @@ impl Trial {
 
     pub(crate) fn hangs(&self) -> bool {
         compare(&self.new_now, &self.old_ever).iter().any(Comparison::hangs_alone)
+    }
+
+    /// Whether the new version is busy with work of a kind that it has never finished, and for which the old one gives no time.
+    /// That may be a hang or a long job, so the version neither wins nor loses.
+    pub(crate) fn has_never_ended(&self) -> bool {
+        let is_busy = |it: &Outcomes| sum_from(&it.open, HANGING_MIN) > 0;
+        let has_baseline = self.old_ever.p99().is_some() || is_busy(&self.old_now);
+        !has_baseline && self.new_ever.count == 0 && is_busy(&self.new_now)
     }
 
     /// Whether work has hung for so long. One recurring job that hangs gives no second outcome, so no test would ever decide.
