@@ -34,6 +34,9 @@ const TENANT_CLAIMS: [&str; 4] = ["tid", "org_id", "tenant", "tenant_id"];
 /// The credentials of a call.
 pub(super) struct Owner {
     pub(super) hash: Bytes,
+    /// The same with the user in place of the cookies, if external authorisation has named one. That service may renew the cookies.
+    /// It is stored beside `hash`, which is all that runtimes of earlier releases compare.
+    pub(super) session_hash: Option<Bytes>,
     /// Whether the call is from a client of the gateway that only the app can identify.
     is_unverified_client: bool,
 }
@@ -47,7 +50,12 @@ impl Owner {
             && !settings.scope_headers.is_empty()
             && settings.scope_headers.iter().all(|name| has(name));
         Self {
-            hash: if is_vouched_for { digest([]) } else { hash_of_credentials(head) },
+            hash: if is_vouched_for {
+                digest([])
+            } else {
+                hash_of_credentials(head, verified_login(head))
+            },
+            session_hash: session_user(head).map(|user| hash_of_credentials(head, Some(user))),
             is_unverified_client: is_client && !has(marks::SUBJECT.as_str()),
         }
     }
@@ -57,10 +65,14 @@ impl Owner {
         // Earlier releases stored no owner. Their keys tell calling apps and the gateway's subjects apart, and nobody else.
         stored.map_or(!self.is_unverified_client, |stored| *stored == self.hash)
     }
+
+    /// Whether it has renewed the session whose hash is `stored`.
+    pub(super) fn continues(&self, stored: Option<&Bytes>) -> bool {
+        stored.is_some() && stored == self.session_hash.as_ref()
+    }
 }
 
-fn hash_of_credentials(head: &Parts) -> Bytes {
-    let login = verified_login(head);
+fn hash_of_credentials(head: &Parts, login: Option<String>) -> Bytes {
     let added = head.extensions.get::<AddedToken>().map(|token| &token.header);
     let mut parts = Vec::new();
     for name in credentials::names(&head.headers) {
@@ -93,8 +105,24 @@ fn verified_login(head: &Parts) -> Option<String> {
     if let Some(Claims(claims)) = head.extensions.get() {
         return login(claims);
     }
+    login(&gateway_claims(head)?)
+}
+
+/// The user whom the gateway's external authorisation has recognised by a cookie.
+fn session_user(head: &Parts) -> Option<String> {
+    // The service may have checked a password that many share, while the app tells its users apart by their cookies.
+    if head.headers.contains_key(header::AUTHORIZATION) {
+        return None;
+    }
+    // Tokens, API keys and certificates all have further claims.
+    let claims = gateway_claims(head)?;
+    let user = claims["sub"].as_str()?;
+    (claims.as_object()?.len() == 1 && !user.is_empty()).then(|| user.to_owned())
+}
+
+fn gateway_claims(head: &Parts) -> Option<Value> {
     let json = URL_SAFE_NO_PAD.decode(head.headers.get(marks::CLAIMS)?).ok()?;
-    login(&serde_json::from_slice(&json).ok()?)
+    serde_json::from_slice(&json).ok()
 }
 
 /// The cookies that may hold a login, sorted. HTTP/1.1 and HTTP/2 spread them over header fields differently.
@@ -127,7 +155,28 @@ mod tests {
     }
 
     fn is_replayed(first: &[(&str, &str)], second: &[(&str, &str)]) -> bool {
-        owner(second).owns(Some(&owner(first).hash))
+        let first = owner(first);
+        let second = owner(second);
+        second.owns(Some(&first.hash)) || second.continues(first.session_hash.as_ref())
+    }
+
+    #[test]
+    fn only_the_user_of_external_authorisation_may_renew_a_cookie() {
+        let renews = |claims: [&str; 2], more: [(&str, &str); 2]| {
+            let claims = claims.map(|it| URL_SAFE_NO_PAD.encode(it));
+            is_replayed(
+                &[("outrigger-claims", &claims[0]), ("cookie", "sid=old"), more[0]],
+                &[("outrigger-claims", &claims[1]), ("cookie", "sid=new"), more[1]],
+            )
+        };
+        let ann = r#"{"sub": "ann"}"#;
+        assert!(renews([ann; 2], [CLIENT; 2]));
+        assert!(!renews([ann, r#"{"sub": "bob"}"#], [CLIENT; 2]));
+        assert!(!renews([ann; 2], [("x-tenant", "1"), ("x-tenant", "2")]));
+        assert!(!renews([ann; 2], [("authorization", "shared"); 2]));
+        for claims in ["{}", r#"{"sub": ""}"#, r#"{"sub": "acme", "key": "acme"}"#] {
+            assert!(!renews([claims; 2], [CLIENT; 2]), "{claims}");
+        }
     }
 
     #[test]

@@ -30,6 +30,9 @@ struct Stored {
     /// The hash of the request's [`Owner`].
     #[prost(bytes = "bytes", optional, tag = "5")]
     owner: Option<Bytes>,
+    /// Its [`Owner::session_hash`].
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    session: Option<Bytes>,
 }
 
 /// Why a stored response is not given.
@@ -98,6 +101,7 @@ pub(super) async fn keep(
         body: is_whole.then(|| seen.clone()),
         trailers: listed(&trailers),
         owner: Some(owner.hash.clone()),
+        session: owner.session_hash.clone(),
     };
     let ending = match is_final(status_in(&trailers, status), stores_server_errors) {
         // The status of gRPC comes last.
@@ -121,7 +125,7 @@ pub(super) fn replay(
     accepted_encodings: Option<&HeaderValue>,
 ) -> Result<Reply, Withheld> {
     let stored = Stored::decode_record(stored).unwrap_or_default();
-    if !owner.owns(stored.owner.as_ref()) {
+    if !owner.owns(stored.owner.as_ref()) && !owner.continues(stored.session.as_ref()) {
         // If the owner is not known, this may be its own retry. It must not be told that its key is another request's.
         return Err(stored
             .owner
