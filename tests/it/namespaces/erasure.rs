@@ -4,7 +4,9 @@ use super::{ACCOUNT, Cluster, Store, append, command_at, save, saved, with_strea
 use anyhow::Result;
 use outrigger_namespaces::erasure::UNPACKED_BACKUPS;
 use outrigger_tests::{
-    Folder, Node, eventually,
+    Folder, Node, Start,
+    components::component,
+    eventually,
     orders::{Shop, approve, post, until_shown},
 };
 use serde_json::json;
@@ -107,5 +109,27 @@ fn every_node_erases_also_one_that_was_down() -> Result<()> {
         assert_eq!(files_with_address(folder)?, "");
     }
     assert_eq!(saved(&node, "large-c")?, "x".repeat(LARGE_BYTES));
+    Ok(())
+}
+
+#[test]
+fn a_deleted_namespace_takes_its_own_payloads_along() -> Result<()> {
+    let store = Store::with(&["live", "trial"])?;
+    let blobs = Folder::new("blobs")?;
+    let settings = [("claimCheckStore", &*blobs.path().to_string_lossy())];
+    let broker = component("pubsub", "pubsub.outrigger", "v1", &settings);
+    for namespace in ["live", "trial"] {
+        let start = Start::sidecar("shop").resource("pubsub.yaml", &broker);
+        let mut node = store.place(namespace, start).ready()?;
+        post(&node, "/v1.0/publish/pubsub/scans", &json!(namespace.repeat(LARGE_BYTES)))?;
+        node.stop()?;
+    }
+    let payloads = || -> Result<Vec<String>> {
+        fs::read_dir(blobs.path())?.map(|entry| Ok(fs::read_to_string(entry?.path())?)).collect()
+    };
+    assert_eq!(payloads()?.len(), 2);
+    store.command("namespace delete trial --yes")?;
+    store.command("namespace delete live --yes --keep-payloads")?;
+    assert!(matches!(&payloads()?[..], [only] if only.contains("livelive")));
     Ok(())
 }

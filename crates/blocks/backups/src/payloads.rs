@@ -1,4 +1,4 @@
-//! The payloads of a claim check in a backup. All functions block.
+//! The payloads of a claim check in a backup, and at their locations. All functions block.
 //!
 //! Each is a file `rows-payload-NAME`. `BACKUP.payloads` has a line `NAME CHECKSUM` for each, and `NAME missing` for one that could not be
 //! copied. Both names are such as earlier releases allow in the folder of a backup.
@@ -7,7 +7,7 @@ use crate::{Client, client::if_found, generation::NEW};
 use object_store::{ObjectStore, ObjectStoreExt};
 use outrigger_kernel::disk::Disk;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{
         self,
         ErrorKind::{InvalidData, NotFound, UnexpectedEof},
@@ -18,6 +18,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const LIST: &str = "BACKUP.payloads";
 const MISSING: &str = "missing";
+/// The length of the random name of a payload.
+const NAME_BYTES: usize = 32;
 /// Above the largest event.
 const FILE_BYTES_MAX: u64 = 512 << 20;
 
@@ -32,11 +34,14 @@ pub struct Missing {
     cause: String,
 }
 
+/// Names come from the store, where any runtime can write them, and must not lead to another file.
+fn checked(name: &str) -> io::Result<&str> {
+    let is_name = !name.is_empty() && name.bytes().all(|it| it.is_ascii_hexdigit());
+    is_name.then_some(name).ok_or_else(|| io::Error::other("the name of a payload is damaged"))
+}
+
 fn file_of(name: &str) -> io::Result<String> {
-    let is_name = name.bytes().all(|it| it.is_ascii_hexdigit());
-    is_name
-        .then(|| format!("rows-payload-{name}"))
-        .ok_or_else(|| io::Error::other("the name of a payload is damaged"))
+    Ok(format!("rows-payload-{}", checked(name)?))
 }
 
 fn checksum(data: &[u8]) -> String {
@@ -183,6 +188,23 @@ fn put_back(client: &Client, location: &str, name: &str, data: Vec<u8>) -> io::R
     let target = client.buckets.create(location).map_err(io::Error::other)?;
     if if_found(client.wait(target.head(&name.into())))?.is_none() {
         client.wait(target.put(&name.into(), data.into()))?;
+    }
+    Ok(())
+}
+
+/// Deletes `payloads` at their locations.
+///
+/// # Errors
+/// If a location cannot be reached. The deletion can be repeated then.
+pub fn delete(client: &Client, payloads: &Payloads) -> io::Result<()> {
+    for location in BTreeSet::from_iter(payloads.values()) {
+        let store = open(client, location)?;
+        for (name, _) in payloads.iter().filter(|(_, it)| *it == location) {
+            // A short name could be that of another program's file.
+            if name.len() == NAME_BYTES {
+                if_found(client.wait(store.delete(&checked(name)?.into())))?;
+            }
+        }
     }
     Ok(())
 }

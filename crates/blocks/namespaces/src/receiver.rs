@@ -1,4 +1,4 @@
-//! The range that receives a granted topic. Both functions take the whole store.
+//! The range that receives a granted topic. Every function takes the whole store.
 
 use crate::{
     NamespaceError, catalog,
@@ -10,6 +10,17 @@ const PAGE_ROWS: usize = 500;
 
 async fn space_of(store: &Space, name: &str) -> Result<Space, StoreFault> {
     Ok(store.under(prefix_of(catalog::get(store, name).await?.range)))
+}
+
+/// How many events the receiver has missed.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn missed(store: &Space, grant: &Grant) -> Result<i64, StoreFault> {
+    let Some((name, _)) = grant.topic() else { return Ok(0) };
+    let snapshot = space_of(store, &grant.to).await?.snapshot(Level::Linearizable).await?;
+    let counter = snapshot.get(&MISSED.key(&(name.clone(),))).await?;
+    Ok(counter.and_then(|it| it.bytes.first_chunk().copied()).map_or(0, i64::from_le_bytes))
 }
 
 /// Clears the count of the events that the receiver has missed.

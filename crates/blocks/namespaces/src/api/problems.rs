@@ -3,13 +3,14 @@
 use super::{NamespaceStatus, Store};
 use crate::{
     catalog::{self, Catalog},
+    receiver::missed,
     survey::last_usage,
-    tables::{DatasetUsage, MISSED, Namespace, Phase, prefix_of},
+    tables::{DatasetUsage, Namespace, Phase},
 };
 use outrigger_command::output::size;
 use outrigger_coordination::Registry;
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, non_default_namespace};
-use outrigger_keyspace::{Level, Space, StoreFault};
+use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Host,
     metrics::{Declared, Sample},
@@ -109,10 +110,7 @@ async fn missed_events(
     let mut problems = Vec::new();
     for grant in namespace.grants.iter().filter(|it| it.to == name) {
         let Some((topic, _)) = grant.topic() else { continue };
-        let snapshot =
-            store.under(prefix_of(namespace.range)).snapshot(Level::Linearizable).await?;
-        let Some(counter) = snapshot.get(&MISSED.key(&(topic.clone(),))).await? else { continue };
-        let count = counter.bytes.first_chunk().copied().map_or(0, i64::from_le_bytes);
+        let count @ 1.. = missed(store, grant).await? else { continue };
         let what = format!("the namespace {name} has missed {count} of the events of {topic}");
         problems.push(ListedProblem::new(Severity::Error, "granted-events-missed", "", what)
             .cause("it was far beyond its quota, or they had claim checks. Repeating the grant clears this")

@@ -1,26 +1,17 @@
 //! `outrigger namespace`: isolated namespaces, with their grants and quotas.
 
 mod create;
+mod delete;
 mod restore;
 mod rules;
 mod show;
 
 pub(super) use show::show_actions;
 
-use super::{
-    restored::store_failed,
-    store::{CommonArgs, audit, check_confirmed},
-};
+use super::store::CommonArgs;
 use outrigger_command::{Context, Outcome, output, progress::ProgressBar};
-use outrigger_identity::HostList;
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
-use outrigger_namespaces::{
-    catalog,
-    tables::{Phase, prefix_of},
-    transfer,
-};
-use outrigger_node::{BLOCKS, identity::source_failed};
 use serde_json::json;
 use std::{convert::Infallible, process::ExitCode};
 
@@ -49,13 +40,7 @@ enum NamespaceCommand {
     /// Replace the data of one namespace with what it has in a backup.
     Restore(restore::RestoreArgs),
     /// Delete a namespace with all its data, and revoke its tokens.
-    Delete {
-        #[command(flatten)]
-        named: Named,
-        /// Confirm the deletion.
-        #[arg(long)]
-        yes: bool,
-    },
+    Delete(delete::DeleteArgs),
 }
 
 /// The namespace that a command is about.
@@ -91,7 +76,8 @@ pub(super) async fn run(args: NamespaceArgs, context: Context) -> Outcome {
             &args.named.common
         }
         List(common) => common,
-        Show(named) | Delete { named, .. } => &named.common,
+        Show(named) => &named.common,
+        Delete(args) => &args.named.common,
         Quota(args) => &args.named.common,
         Grant(args) | Revoke(args) => &args.named.common,
         Restore(args) => &args.named.common,
@@ -104,35 +90,9 @@ pub(super) async fn run(args: NamespaceArgs, context: Context) -> Outcome {
         Grant(args) => rules::grant(args, true, store, context).await,
         Revoke(args) => rules::grant(args, false, store, context).await,
         Restore(args) => Box::pin(restore::run(args, store, context)).await,
-        Delete { named, yes } => delete(named, *yes, store, context).await,
+        Delete(args) => delete::run(args, store, context).await,
     };
     common.data.with_store(context, work).await?
-}
-
-async fn delete(named: &Named, is_confirmed: bool, store: &Space, context: &Context) -> Outcome {
-    let name = &named.name;
-    let namespace = catalog::get(store, name).await.map_err(store_failed)?;
-    if namespace.phase() == Phase::Creating {
-        catalog::cancel_creation(store, name).await?;
-        return named.done("is no longer being created, and its data is where it was");
-    }
-    let range = namespace.own_range(name)?;
-    named.common.data.check_stopped(&store.under(prefix_of(range)), |_| true, context).await?;
-    check_confirmed(
-        is_confirmed,
-        format!("this deletes all data of the namespace {name} for good"),
-    )?;
-    audit(store, "DeleteNamespace", context).await;
-    // A later namespace of this name may be another team's.
-    let hosts = HostList::new(store.clone());
-    for host in hosts.all().await.map_err(source_failed)? {
-        if host.credential.namespace() == Some(name) {
-            hosts.revoke(&host.credential.name, None).await.map_err(source_failed)?;
-        }
-    }
-    transfer::delete_originals(store, &BLOCKS, name).await?;
-    catalog::delete(store, name).await?;
-    named.done("is deleted; `outrigger compact` erases it from the disks")
 }
 
 /// Shows the progress of a copy.

@@ -1,13 +1,13 @@
 //! `outrigger namespace quota`, `grant` and `revoke`.
 
 use super::{Named, trimmed};
-use crate::cli::store::audit;
+use crate::cli::{restored::store_failed, store::audit};
 use outrigger_command::{Context, Outcome, output};
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{
     catalog,
-    receiver::{check_no_duplicates, forget_missed},
+    receiver::{check_no_duplicates, forget_missed, missed},
     tables::{EVERY_APP, Grant, Granted},
 };
 use outrigger_resources::spellings;
@@ -135,7 +135,11 @@ pub(super) async fn grant(
     context.world.sleep(HEARD_WITHIN).await;
     if is_granted {
         for grant in &grants {
+            let count @ 1.. = missed(store, grant).await.map_err(store_failed)? else { continue };
             forget_missed(store, grant).await?;
+            output::note(&format!(
+                "{to} has missed {count} of the granted events; doctor no longer reports that"
+            ));
         }
     }
     named.done(&format!("{} that to {to}", if is_granted { "grants" } else { "no longer grants" }))

@@ -1,0 +1,85 @@
+//! `outrigger namespace delete`.
+
+use super::Named;
+use crate::cli::{
+    backup::client,
+    restored::store_failed,
+    store::{audit, check_confirmed},
+};
+use outrigger_backups::{
+    payloads,
+    tables::{self, RESTORE},
+};
+use outrigger_command::{
+    Context, Outcome,
+    failure::{Exit, Failure},
+    output,
+};
+use outrigger_events::stored_blobs;
+use outrigger_identity::HostList;
+use outrigger_keyspace::Space;
+use outrigger_namespaces::{
+    catalog,
+    tables::{Phase, prefix_of},
+    transfer,
+};
+use outrigger_node::{BLOCKS, identity::source_failed};
+use std::io;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct DeleteArgs {
+    #[command(flatten)]
+    pub(super) named: Named,
+    /// Confirm the deletion.
+    #[arg(long)]
+    yes: bool,
+    /// Leave the payloads of its claim checks in their folder or bucket.
+    #[arg(long)]
+    keep_payloads: bool,
+}
+
+pub(super) async fn run(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome {
+    let named = &args.named;
+    let name = &named.name;
+    let namespace = catalog::get(store, name).await.map_err(store_failed)?;
+    if namespace.phase() == Phase::Creating {
+        catalog::cancel_creation(store, name).await?;
+        return named.done("is no longer being created, and its data is where it was");
+    }
+    let range = store.under(prefix_of(namespace.own_range(name)?));
+    named.common.data.check_stopped(&range, |_| true, context).await?;
+    check_confirmed(args.yes, format!("this deletes all data of the namespace {name} for good"))?;
+    audit(store, "DeleteNamespace", context).await;
+    // First, since only the namespace's rows know their names.
+    if !args.keep_payloads {
+        delete_payloads(&range, context).await?;
+    }
+    // A later namespace of this name may be another team's.
+    let hosts = HostList::new(store.clone());
+    for host in hosts.all().await.map_err(source_failed)? {
+        if host.credential.namespace() == Some(name) {
+            hosts.revoke(&host.credential.name, None).await.map_err(source_failed)?;
+        }
+    }
+    transfer::delete_originals(store, &BLOCKS, name).await?;
+    catalog::delete(store, name).await?;
+    named.done("is deleted; `outrigger compact` erases it from the disks")
+}
+
+async fn delete_payloads(range: &Space, context: &Context) -> Result<(), Failure> {
+    let stored = stored_blobs(range).await.map_err(store_failed)?;
+    let restore = tables::read(&range.whole(), &RESTORE).await.map_err(store_failed)?;
+    if !stored.is_empty() && restore.is_some_and(|it| it.is_held) {
+        output::note(
+            "the payloads of its claim checks stay: this store is a held copy, and the original may need them",
+        );
+        return Ok(());
+    }
+    let client = client(context);
+    let deleted = tokio::task::spawn_blocking(move || payloads::delete(&client, &stored)).await;
+    deleted.map_err(io::Error::other).flatten().map_err(|error| {
+        Failure::new("OUTR-0048", Exit::Unavailable, "the payloads of the namespace's claim checks cannot be deleted")
+            .why(error)
+            .help("repeat the command where it can reach them, with credentials as for a backup; or add --keep-payloads")
+    })
+}
