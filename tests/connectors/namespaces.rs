@@ -4,6 +4,7 @@ use anyhow::Result;
 use outrigger_tests::{
     App, Folder, Reply, Start,
     app::subscriptions,
+    cluster::{self, Member},
     components::component,
     eventually,
     orders::{outrigger, post},
@@ -105,6 +106,44 @@ fn a_standby_is_live_and_takes_over_with_the_names_of_its_namespace() -> Result<
         });
         post(&standby, "/v1.0/publish/pubsub/news", &json!(1))?;
         assert_eq!(redis.cli(&["xlen", topic])?.trim(), "1");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_runtime_starts_without_its_store_and_learns_its_names_later() -> Result<()> {
+    const LOCK: &str = "/v1.0-alpha1/lock/lockstore";
+    const PUBLISH: &str = "/v1.0/publish/pubsub/news";
+    let with_secret = |start: Start| start.environment("OUTRIGGER_CLUSTER_SECRET", cluster::SECRET);
+    let lock = |owner| json!({"resourceId": "r", "lockOwner": owner, "expiryInSeconds": 600});
+    for (namespace, topic) in [("shared", "news"), ("live", "livenews")] {
+        let redis = Redis::start(&[])?;
+        let holder = Member::new()?;
+        let data = Folder::new("namespaces")?;
+        let app = App::subscriber("pubsub", &["news"])?;
+        let hold = || with_secret(holder.place(Start::sidecar("node"))).ready();
+        let join = || {
+            let start = with_secret(shop(&redis, &data, namespace, &[])).app_port(app.port);
+            start.flag("--store", &format!("outrigger://{}", holder.address))
+        };
+        let mut store = hold()?;
+        holder.command(&["namespace", "create", "live"])?;
+        let mut first = join().ready()?;
+        post(&first, LOCK, &lock("first"))?;
+        first.stop()?;
+        store.stop()?;
+
+        let node = join().ready()?;
+        post(&node, "/v1.0/state/statestore", &json!([{"key": "k", "value": 1}]))?;
+        assert_eq!(node.post(PUBLISH, &json!(0))?.status, 500);
+        let refusal = node.post(LOCK, &lock("second"))?.text();
+        assert!(refusal.contains("has not been reached"), "{refusal}");
+
+        let _store = hold()?;
+        eventually("a publish", || post(&node, PUBLISH, &json!(1)).ok());
+        assert_eq!(redis.cli(&["xlen", topic])?.trim(), "1");
+        assert_eq!(app.wait_for("/on/news", 1).len(), 1);
+        assert_eq!(node.post(LOCK, &lock("second"))?.json()["success"], false);
     }
     Ok(())
 }

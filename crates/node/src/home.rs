@@ -69,10 +69,6 @@ impl Home {
         self.view.get_or_init(|| Prefixed::pending(&store)).space()
     }
 
-    pub(crate) fn is_known(&self) -> bool {
-        self.placement.borrow().isolation != Isolation::Unknown
-    }
-
     pub(crate) async fn until_known(&self) -> Result<(), NamespaceError> {
         let mut placement = self.placement.subscribe();
         tokio::select! {
@@ -182,15 +178,21 @@ impl Node {
             .unwrap_or(Ok(()))
     }
 
-    /// A standby has no store until it takes over, so it reads its namespace from the database. `None` if that is not possible.
+    /// A standby has no store until it takes over, so it reads its namespace from the database if a component of `host` needs that.
+    /// `None` if that is not needed, or not possible.
     #[cfg(feature = "postgres")]
-    pub(crate) async fn place_standby(&self, namespace: &str) -> Option<()> {
+    pub(crate) async fn place_standby(&self, host: &outrigger_server::Host) -> Option<()> {
         use outrigger_engine_postgres::read_as_standby;
         use outrigger_keyspace::Record;
         use outrigger_namespaces::tables::Namespace;
+        use outrigger_server::scoping::{Scoping, Undecided};
 
+        let is_waiting = |it: &Arc<Scoping>| it.applies() == Err(Undecided::StoreUnreached);
+        if !host.components.load().of::<Scoping>().values().any(is_waiting) {
+            return None;
+        }
         let home = &self.engines.home;
-        let name = namespace_or_default(namespace);
+        let name = host.name().namespace();
         let stored = read_as_standby(&self.engines.database()?, &*self.world, &catalog::key(name))
             .await
             .ok()?;

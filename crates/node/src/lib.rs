@@ -82,7 +82,6 @@ use outrigger_server::{
     BodyMemory, Host, HostStatus, RegisteredNode, RegistryView, Shutdown,
     metrics::{Metrics, NodesReport, StoreReport},
     middleware::MiddlewareContext,
-    placement::Placement,
     registry::forward::ForwardError,
     trace::TelemetrySink,
     watch_standby, watch_store,
@@ -343,23 +342,9 @@ impl Node {
     ) -> Result<Arc<Sidecar>, Failure> {
         self.notice(check::token_findings(&self.environment, &settings).iter().map(Notice::from));
         Box::pin(self.check_home(&settings.namespace)).await?;
-        let sidecar = loop {
-            let was_placed = self.engines.home.is_known();
-            match Sidecar::start(self, settings.clone(), when_taken).await {
-                Err(failure) if !was_placed && failure.code() == Placement::NEEDED => {
-                    #[cfg(feature = "postgres")]
-                    if Box::pin(self.place_standby(&settings.namespace)).await.is_some() {
-                        continue;
-                    }
-                    tracing::warn!(
-                        "waiting for the store, since {}; namespaceScoped avoids that",
-                        failure.what()
-                    );
-                    self.engines.home.until_known().await?;
-                }
-                started => break started?,
-            }
-        };
+        let sidecar = Sidecar::start(self, settings, when_taken).await?;
+        #[cfg(feature = "postgres")]
+        Box::pin(self.place_standby(sidecar.host())).await;
         self.sidecars().push(Arc::clone(&sidecar));
         self.merge_endpoints();
         self.resolve_names()?;

@@ -13,6 +13,7 @@ use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
 use outrigger_resources::{Body, type_catalog::Block};
 use outrigger_server::Adopts;
+use outrigger_server::scoping::Scoping;
 use outrigger_state::{
     AnyStore, Capability, Encryption, KeyPrefix, Store, StoredKey,
     api::{
@@ -206,6 +207,7 @@ impl Node {
         let (store, encryption) = (found.store.clone(), found.encryption.clone());
         built.notices.extend(hidden_actors(name, &store).await?);
         let prefix = found.prefix.start(&app.id, &app.namespace, name);
+        Scoping::applies_to(&built.components, name).map_err(|why| why.into_failure(name))?;
         let actor_prefix =
             found.scope_prefix(&built.components, AppName::new(&app.namespace, &app.id));
         Ok(OpenStateStore {

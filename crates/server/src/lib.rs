@@ -59,6 +59,7 @@ mod queue;
 mod random_id;
 pub mod recovery;
 pub mod registry;
+pub mod scoping;
 mod telemetry;
 mod type_map;
 mod unsupported;

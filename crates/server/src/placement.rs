@@ -1,16 +1,9 @@
 //! [`Placement`]: where the namespace of a runtime stands in its store. Few blocks need it: their `Space` is already that of the namespace.
 
-use crate::{
-    Host,
-    factory::{Assembly, Spec, unusable},
-};
-use outrigger_command::failure::{Exit, Failure};
+use crate::{Host, factory::Assembly};
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{KeyRange, Space, Watch};
 use tokio::sync::watch;
-
-/// The setting that says whether a component's namespace settings apply to all that the runtime stores in its system.
-const NAMESPACE_SCOPED: &str = "namespaceScoped";
 
 /// Whether a namespace has a range of the store to itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,7 +47,7 @@ pub struct Placement {
 pub type PlacementWatch = watch::Receiver<Placement>;
 
 impl Placement {
-    /// The code of the failure of a component that cannot be built while the isolation is [unknown](Isolation::Unknown).
+    /// The code of the failure of a component that cannot be used while the isolation is [unknown](Isolation::Unknown).
     pub const NEEDED: &str = "OUTR-0048";
 
     /// The placement of `host`.
@@ -93,49 +86,5 @@ impl Assembly<'_> {
     #[must_use]
     pub fn isolation(&self) -> Isolation {
         self.service::<PlacementWatch>().map_or(Isolation::Shared, |it| it.borrow().isolation)
-    }
-
-    /// Whether `things`, such as topics, get the namespace into their names in an external system. `is_asked_for` says whether the
-    /// component has Dapr's setting for that. Releases have ignored it, so it takes effect by itself only in a new namespace.
-    ///
-    /// # Errors
-    /// If there may be data under the other names, and the component does not say which names it wants.
-    pub fn is_namespace_scoped(
-        &mut self,
-        spec: &Spec<'_>,
-        things: &str,
-        is_asked_for: bool,
-    ) -> Result<bool, Failure> {
-        if let Some(is_scoped) = spec.settings.switch(NAMESPACE_SCOPED)? {
-            return Ok(is_scoped);
-        }
-        if !is_asked_for {
-            return Ok(false);
-        }
-        let failure = match self.isolation() {
-            Isolation::Isolated { was_in_use: false } => return Ok(true),
-            Isolation::Isolated { was_in_use: true } => {
-                let why = format!(
-                    "its {things} may be stored with or without the namespace, which may have been in use before it was created"
-                );
-                unusable(spec.component, &why)
-            }
-            Isolation::Unknown => {
-                let what = format!(
-                    "the names of the {things} of {} depend on whether the namespace was created",
-                    spec.name
-                );
-                Failure::new(Placement::NEEDED, Exit::Unavailable, what)
-            }
-            Isolation::Shared => {
-                self.notices.push(format!(
-                    "{} has a namespace setting, but its {things} are shared by all namespaces. {NAMESPACE_SCOPED}: true gives them new names with the namespace",
-                    spec.name
-                ));
-                return Ok(false);
-            }
-        };
-        Err(failure
-            .help(format!("set {NAMESPACE_SCOPED} to false for the names that all namespaces share, or to true for names with the namespace")))
     }
 }

@@ -36,7 +36,6 @@ use outrigger_server::{
     Components, Probe, Registered,
     factory::{Assembly, EMBEDDED, OnUse, Spec, unusable},
     middleware,
-    placement::Placement,
 };
 pub(super) use references::Fetched;
 use std::{
@@ -221,10 +220,7 @@ impl Builder<'_> {
                     }
                     self.assembly.notices.extend(notice);
                     match self.add(component, backend).await {
-                        Err(failure)
-                            if component.ignore_errors == Some(true)
-                                && failure.code() != Placement::NEEDED =>
-                        {
+                        Err(failure) if component.ignore_errors == Some(true) => {
                             // The error may have occurred after the component was inserted.
                             self.assembly.built.remove(name);
                             format!("as ignoreErrors says: {}", failure.what())

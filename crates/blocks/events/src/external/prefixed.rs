@@ -1,18 +1,27 @@
-//! An external broker whose topics have a namespace in front of their names.
+//! An external broker whose topics have a namespace in front of their names, if its [`Scoping`] says so.
 
 use super::{ExternalBroker, Reader};
 use crate::{NewMessage, PublishError, SubscribeError};
 use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_server::scoping::{Scoping, Undecided};
 use std::{collections::BTreeMap, sync::Arc};
 
+#[derive(Clone)]
 pub(crate) struct PrefixedTopics {
     pub(crate) broker: Arc<dyn ExternalBroker>,
     pub(crate) prefix: String,
+    pub(crate) scoping: Arc<Scoping>,
 }
 
 impl PrefixedTopics {
-    fn name(&self, topic: &str) -> String {
-        [&self.prefix, topic].concat()
+    fn name(&self, topic: &str) -> Result<String, Undecided> {
+        let prefix = if self.scoping.applies()? { &self.prefix } else { "" };
+        Ok([prefix, topic].concat())
+    }
+
+    /// Not a refusal of the messages, so that stored ones are kept.
+    fn name_to_publish(&self, topic: &str) -> Result<String, PublishError> {
+        self.name(topic).map_err(|why| PublishError::Unavailable(why.to_string()))
     }
 }
 
@@ -24,7 +33,9 @@ impl ExternalBroker for PrefixedTopics {
         messages: Vec<NewMessage>,
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
-        Box::pin(async move { self.broker.publish(&self.name(topic), messages, due).await })
+        Box::pin(
+            async move { self.broker.publish(&self.name_to_publish(topic)?, messages, due).await },
+        )
     }
 
     fn publish_stored<'a>(
@@ -33,7 +44,9 @@ impl ExternalBroker for PrefixedTopics {
         messages: Vec<NewMessage>,
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
-        Box::pin(async move { self.broker.publish_stored(&self.name(topic), messages, due).await })
+        Box::pin(async move {
+            self.broker.publish_stored(&self.name_to_publish(topic)?, messages, due).await
+        })
     }
 
     fn check<'a>(
@@ -41,11 +54,14 @@ impl ExternalBroker for PrefixedTopics {
         topic: &'a str,
         message: &'a NewMessage,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
-        Box::pin(async move { self.broker.check(&self.name(topic), message).await })
+        Box::pin(async move { self.broker.check(&self.name_to_publish(topic)?, message).await })
     }
 
     fn is_compacted<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, bool> {
-        Box::pin(async move { self.broker.is_compacted(&self.name(topic)).await })
+        Box::pin(async move {
+            let Ok(name) = self.name(topic) else { return false };
+            self.broker.is_compacted(&name).await
+        })
     }
 
     fn read<'a>(
@@ -54,11 +70,17 @@ impl ExternalBroker for PrefixedTopics {
         group: &'a str,
         member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
-        Box::pin(async move { self.broker.read(&self.name(topic), group, member).await })
+        Box::pin(async move {
+            let name = self.name(topic).map_err(|why| SubscribeError::External(why.to_string()))?;
+            self.broker.read(&name, group, member).await
+        })
     }
 
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(async move { self.broker.forget(&self.name(topic), group).await })
+        Box::pin(async move {
+            let name = self.name(topic).map_err(|why| why.to_string())?;
+            self.broker.forget(&name, group).await
+        })
     }
 
     fn for_subscription(
@@ -66,7 +88,7 @@ impl ExternalBroker for PrefixedTopics {
         metadata: &BTreeMap<String, String>,
     ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
         let own = self.broker.for_subscription(metadata)?;
-        Ok(own.map(|broker| Arc::new(Self { broker, prefix: self.prefix.clone() }) as _))
+        Ok(own.map(|broker| Arc::new(Self { broker, ..self.clone() }) as _))
     }
 
     fn is_storing_first_position(&self) -> bool {

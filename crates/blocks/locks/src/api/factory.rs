@@ -1,6 +1,6 @@
 //! Builds lock stores from their documents.
 
-use super::{LOCK_CAPABILITIES, LockComponent};
+use super::{LOCK_CAPABILITIES, LockComponent, operation::unscoped_prefix};
 use outrigger_command::failure::Failure;
 use outrigger_coordination::{AnyLocks, ExternalLocks, Locks};
 use outrigger_server::{
@@ -20,12 +20,11 @@ impl Factory for LockFactory {
         let prefix = match KeyPrefix::parse(spec.settings.text("keyPrefix")) {
             Ok(KeyPrefix::Namespace)
                 if spec.backend == Backend::External
-                    && assembly.is_namespace_scoped(spec, "locks", true)? =>
+                    && assembly.add_scoping(spec, "locks", true)?.is_some() =>
             {
                 KeyPrefix::Namespace
             }
-            // Dapr's locks have no namespace prefix, and take the word literally.
-            Ok(KeyPrefix::Namespace) => KeyPrefix::Literal("namespace".to_owned()),
+            Ok(KeyPrefix::Namespace) => unscoped_prefix(),
             prefix => prefix.map_err(|error| unusable(spec.component, &error))?,
         };
         let (capabilities, locks) = if spec.backend == Backend::External {

@@ -9,6 +9,7 @@ use outrigger_server::{
     Component, Host, components,
     errors::{Entry, Fault, malformed},
     key_prefix::KeyPrefix,
+    scoping::Scoping,
 };
 use std::{fmt::Display, sync::Arc, time::Duration};
 use tonic::Code;
@@ -30,10 +31,16 @@ pub struct LockComponent {
 
 impl Component for LockComponent {}
 
+/// What `keyPrefix: namespace` means without a [`Scoping`]. Dapr's locks have no namespace prefix, and take the word literally.
+pub(super) fn unscoped_prefix() -> KeyPrefix {
+    KeyPrefix::Literal("namespace".to_owned())
+}
+
 /// A lock store, bound to one app.
 pub(crate) struct LockStore<'a> {
     host: &'a Host,
     pub(crate) component: Arc<LockComponent>,
+    prefix: KeyPrefix,
 }
 
 impl<'a> LockStore<'a> {
@@ -41,15 +48,21 @@ impl<'a> LockStore<'a> {
     pub(crate) fn find(host: &'a Host, name: &str) -> Result<Self, Fault> {
         let entries = [&codes::LOCK_NOT_CONFIGURED, &codes::LOCK_NOT_FOUND];
         let components = host.components.load();
-        let component = components::find(&components, "lock", name, entries)?;
-        Ok(Self { host, component })
+        let component: Arc<LockComponent> = components::find(&components, "lock", name, entries)?;
+        let prefix = match components.of::<Scoping>().get(name).map(|it| it.applies()) {
+            None | Some(Ok(true)) => component.prefix.clone(),
+            Some(Ok(false)) => unscoped_prefix(),
+            Some(Err(why)) => {
+                return Err(Fault::new(&codes::LOCK_TAKE, format!("lock store {name}: {why}")));
+            }
+        };
+        Ok(Self { host, component, prefix })
     }
 
     /// The name of a resource or group with its key prefix.
     pub(crate) fn physical(&self, name: &str) -> Result<String, Fault> {
-        let Self { host, component } = self;
-        let physical =
-            component.prefix.physical(&host.app_id, &host.namespace, &component.name, name);
+        let Self { host, component, prefix } = self;
+        let physical = prefix.physical(&host.app_id, &host.namespace, &component.name, name);
         physical.map_err(|error| {
             malformed(&format!("{name:?} cannot be the name of a lock or a group: {error}"))
         })
@@ -57,17 +70,14 @@ impl<'a> LockStore<'a> {
 
     /// What the names of this app's locks and groups begin with.
     pub(crate) fn prefix(&self) -> String {
-        let Self { host, component } = self;
-        component.prefix.start(&host.app_id, &host.namespace, &component.name)
+        let Self { host, component, prefix } = self;
+        prefix.start(&host.app_id, &host.namespace, &component.name)
     }
 
     /// The name that this app has for a stored one; `None` if it is another app's.
     pub(crate) fn own_name(&self, physical: &str) -> Option<String> {
-        let Self { host, component } = self;
-        component
-            .prefix
-            .strip(&host.app_id, &host.namespace, &component.name, physical)
-            .map(str::to_owned)
+        let Self { host, component, prefix } = self;
+        prefix.strip(&host.app_id, &host.namespace, &component.name, physical).map(str::to_owned)
     }
 
     /// The embedded locks, for a `feature` that external lock stores lack.

@@ -1,16 +1,18 @@
 //! [`Scope`]: keys of a state store that belong to another block, and that the state API cannot name.
 
 use super::{
-    StateComponent,
+    StateComponent, codes,
     operation::{StateStore, TRANSACT, WriteOptions, find},
     search::Search,
 };
-use crate::{AnyStore, Capabilities, Change, Item, KEY_SEPARATOR, StoredKey};
+use crate::{AnyStore, Capabilities, Change, Item, KEY_SEPARATOR, KeyPrefix, StoredKey};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::{AppName, BoxFuture, Deadline};
 use outrigger_keyspace::Space;
-use outrigger_server::{Component, Components, Host, errors::Fault, http::Exchange, trace::Trace};
+use outrigger_server::{
+    Components, Host, errors::Fault, http::Exchange, scoping::Scoping, trace::Trace,
+};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// The most entries of a page.
@@ -28,20 +30,14 @@ impl AnyStore {
     }
 }
 
-/// How the keys of an app's [`Scope`]s begin in an external store whose component wants the namespace in them.
-#[derive(Debug)]
-pub(crate) struct NamespacedScopes(pub(crate) String);
-
-impl Component for NamespacedScopes {}
-
 impl StateComponent {
-    /// How the keys of an app's [`Scope`]s begin in this one of its `components`.
+    /// How the keys of an app's [`Scope`]s begin in this one of its `components`, once its [`Scoping`] is decided.
     #[must_use]
     pub fn scope_prefix(&self, components: &Components, app: AppName<'_>) -> String {
-        match components.of::<NamespacedScopes>().get(&*self.name) {
-            Some(scopes) => scopes.0.clone(),
-            None => self.store.scope_prefix(app.namespace(), app.id()),
+        if Scoping::applies_to(components, &self.name) == Ok(false) {
+            return self.store.scope_prefix(app.namespace(), app.id());
         }
+        KeyPrefix::Namespace.start(app.id(), app.namespace(), &self.name)
     }
 }
 
@@ -52,11 +48,13 @@ impl<'a> Scope<'a> {
     /// The keys `APP||START...` of the store `name`, whatever its key prefix is. In an embedded store, `APP` has the namespace in front.
     ///
     /// # Errors
-    /// If there is no such store.
+    /// If there is no such store, or its [`Scoping`] is undecided.
     pub fn open(host: &'a Host, trace: &'a Trace, name: &str, start: &str) -> Result<Self, Fault> {
         let mut store = find(host, trace, name)?.without_cache();
-        store.scope =
-            Some(store.component.scope_prefix(&host.components.load(), host.name()) + start);
+        let components = host.components.load();
+        Scoping::applies_to(&components, name)
+            .map_err(|why| Fault::new(&codes::STATE_GET, format!("state store {name}: {why}")))?;
+        store.scope = Some(store.component.scope_prefix(&components, host.name()) + start);
         Ok(Self(store))
     }
 

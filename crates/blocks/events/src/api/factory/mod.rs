@@ -111,10 +111,10 @@ fn connect(
     spec: &Spec<'_>,
 ) -> Result<Arc<dyn ExternalBroker>, Failure> {
     let broker = spec.connect()?;
-    if !assembly.is_namespace_scoped(spec, "topics", names_namespace(spec))? {
+    let Some(scoping) = assembly.add_scoping(spec, "topics", names_namespace(spec))? else {
         return Ok(broker);
-    }
-    Ok(Arc::new(PrefixedTopics { broker, prefix: assembly.namespace.to_owned() }))
+    };
+    Ok(Arc::new(PrefixedTopics { broker, prefix: assembly.namespace.to_owned(), scoping }))
 }
 
 /// Reads what an embedded broker is to keep from other apps, and says where it does not.

@@ -13,7 +13,7 @@ pub use cached::is_cache;
 pub use encryption::is_key_setting;
 pub(crate) use outbox::OutboxCipher;
 
-use super::{STATE_CAPABILITIES, StateComponent, scope::NamespacedScopes};
+use super::{STATE_CAPABILITIES, StateComponent};
 use crate::{AnyStore, Encryption, KeyPrefix, Store};
 use actor_store::StoreFacts;
 use outrigger_command::failure::{Exit, Failure};
@@ -168,11 +168,7 @@ fn keep_actors_apart(
 ) -> Result<(), Failure> {
     let has_actors = actor_store::name(assembly.declared) == spec.name;
     let is_asked_for = has_actors && *prefix == KeyPrefix::Namespace;
-    if assembly.is_namespace_scoped(spec, "actors", is_asked_for)? {
-        let start = KeyPrefix::Namespace.start(assembly.app_id, assembly.namespace, spec.name);
-        assembly.built.insert(spec.name.to_owned(), Arc::new(NamespacedScopes(start)));
-    }
-    Ok(())
+    assembly.add_scoping(spec, "actors", is_asked_for).map(drop)
 }
 
 /// Apart from the generic factory, so that it is compiled once.
