@@ -1,5 +1,5 @@
-//! Types the `sh` blocks of the README, the first page, the tutorial, some pages on operating and the concept pages, as a new user would. Each page has a home
-//! folder and a network of its own, because the samples use fixed ports.
+//! Types the `sh` blocks of the README, the first page, the tutorial, and the pages on features and operating, as a new user would. Each page has a home
+//! folder and a network of its own, because the samples use fixed ports. `OUTRIGGER_PAGES='docs/concepts/jobs.md ..'` selects pages.
 //!
 //! Every command must succeed, and so must every request of `curl`. A line that ends in `# prints TEXT` must print that
 //! text, and one that ends in `# refused: TEXT` must fail with it. A page whose prose names [`RUNTIME`] gets that runtime.
@@ -23,19 +23,22 @@ use outrigger_tests::{
     wait::{SOON, poll},
 };
 use std::{
-    env, fs,
+    env, fs, iter,
     os::unix::{fs::symlink, process::CommandExt},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::Duration,
 };
 
-/// The pages on operating whose samples need only one machine.
-const OPERATING: [&str; 7] =
-    ["backup", "clocks", "cluster", "erasure", "namespaces", "outages", "security"];
+/// Its samples need a Kubernetes cluster.
+const KUBERNETES: &str = "kubernetes.md";
 const TUTORIAL: &str = "tutorial.md";
 const RUNTIME: &str = "outrigger run -- sleep infinity";
+
+/// With more, the starts of their runtimes and apps would time out on a small machine.
+const PAGES_AT_ONCE: usize = 5;
 
 /// How long a block with the mark `slow` may take.
 const SLOW: Duration = Duration::from_secs(400);
@@ -48,19 +51,34 @@ trap : TERM; trap 'export -p >~/variables; kill 0; wait' EXIT
 set -aev -o pipefail
 ";
 
+/// The pages that `OUTRIGGER_PAGES` names, or else all that have samples.
+fn pages() -> Result<Vec<PathBuf>> {
+    let root = tools::root();
+    if let Ok(named) = env::var("OUTRIGGER_PAGES") {
+        return Ok(named.split_whitespace().map(|page| root.join(page)).collect());
+    }
+    let mut pages = vec![root.join("README.md"), root.join("docs/start.md")];
+    for folder in ["docs/concepts", "docs/operate"] {
+        for entry in fs::read_dir(root.join(folder))? {
+            pages.push(entry?.path());
+        }
+    }
+    pages.retain(|page| !page.ends_with(KUBERNETES));
+    Ok(pages)
+}
+
 #[test]
 fn the_samples_work_as_typed() -> Result<()> {
-    let root = tools::root();
-    let mut pages = vec![root.join("README.md"), root.join("docs/start.md")];
-    pages.extend(OPERATING.map(|name| root.join(format!("docs/operate/{name}.md"))));
-    for entry in fs::read_dir(root.join("docs/concepts"))? {
-        pages.push(entry?.path());
-    }
+    let pages = pages()?;
+    let next = AtomicUsize::new(0);
+    let read_some = || {
+        let taken = iter::from_fn(|| pages.get(next.fetch_add(1, Ordering::Relaxed)));
+        Vec::from_iter(taken.filter_map(|page| network::alone(|| read(page)).err()))
+    };
     let failures: Vec<String> = thread::scope(|scope| {
-        let start = |page| scope.spawn(move || network::alone(|| read(page)));
-        let readers: Vec<_> = pages.iter().map(PathBuf::as_path).map(start).collect();
-        let results = readers.into_iter().map(|reader| reader.join().expect("no reader panics"));
-        results.filter_map(Result::err).map(|error| format!("{error:#}")).collect()
+        let readers = [(); PAGES_AT_ONCE].map(|()| scope.spawn(read_some));
+        let errors = readers.into_iter().flat_map(|it| it.join().expect("no reader panics"));
+        errors.map(|error| format!("{error:#}")).collect()
     });
     ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
     Ok(())
