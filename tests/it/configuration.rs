@@ -3,7 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, wait::Stopwatch};
 use serde_json::{Value, json};
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
 
 const STORE: &str = "/v1.0-alpha1/configuration/configstore";
 
@@ -148,5 +151,46 @@ fn a_subscription_is_told_nothing_while_its_store_is_out_of_scope() -> Result<()
     );
     reader.home.write("resources/store.yaml", &scoped("writer, reader"))?;
     ensure!(app.wait_for(path, 1)[0]["items"]["a"]["value"] == "open");
+    Ok(())
+}
+
+#[test]
+fn a_change_is_sent_again_to_an_app_that_is_busy() -> Result<()> {
+    let path = "/configuration/configstore/a";
+    let statuses = [408, 425, 429, 200];
+    let attempts = AtomicUsize::new(0);
+    let app = App::start(move |incoming| {
+        if incoming.path != path {
+            return Reply::status(404);
+        }
+        Reply::status(statuses[attempts.fetch_add(1, Ordering::Relaxed) % statuses.len()])
+    })?;
+    let node = Start::sidecar("busy").app_port(app.port).ready()?;
+    ensure!(node.get("/v1.0/configuration/configstore/subscribe")?.status == 200);
+    apply(&node, &json!([{ "key": "a", "value": "1" }]))?;
+    let updates = app.wait_for(path, statuses.len());
+    ensure!(updates.iter().all(|update| update["items"]["a"]["value"] == "1"), "{updates:?}");
+    Ok(())
+}
+
+#[test]
+fn flags_that_a_new_component_hides_are_a_problem() -> Result<()> {
+    let component = |name: &str| {
+        format!(
+            "{{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {{name: {name}}}, spec: {{type: configuration.outrigger, version: v1}}}}"
+        )
+    };
+    let node = Start::sidecar("shop").resource("store.yaml", &component("configstore")).ready()?;
+    let is_listed = || {
+        let problems = node.get("/v1.0-alpha1/problems").ok()?.json();
+        Some(problems.to_string().contains("flags-hidden"))
+    };
+    let flag = "/v1.0-alpha1/flags/checkout";
+    ensure!(node.send("PUT", flag, &[], b"{}")?.status == 200);
+    node.home.write("resources/new.yaml", &component("basics"))?;
+    eventually("the problem", || is_listed()?.then_some(()));
+    node.home.write("resources/new.yaml", &component("settings"))?;
+    eventually("the flag", || node.get(flag).ok().filter(|answer| answer.status == 200));
+    ensure!(is_listed() == Some(false));
     Ok(())
 }

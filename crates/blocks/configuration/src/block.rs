@@ -6,6 +6,7 @@ use outrigger_server::{
     Block, Components, Description, Host,
     factory::Factory,
     ownership::{Owned, Owner, Ownership, StoredRow},
+    problems::ListedProblem,
 };
 use std::sync::Arc;
 
@@ -41,10 +42,15 @@ impl Block for ConfigurationBlock {
 
     fn use_components(&self, host: &Arc<Host>, components: &Components) {
         api::flags::connect(components, &host.world);
+        api::flags::hidden::preload(components);
         if let Some(app) = &host.app {
             app.on_response(api::flags::response_hook(Arc::downgrade(host)));
         }
         api::Feeds::of(host).use_components(components);
+    }
+
+    fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
+        api::flags::hidden::problems(host)
     }
 
     fn is_callback(

@@ -1,7 +1,7 @@
 //! Notifies an app of configuration changes by HTTP callback, one request per key.
 //!
 //! A request without a response is retried with the latest values until the app accepts them. After a 4xx response that
-//! change is not sent again.
+//! change is not sent again, unless the status asks for a later attempt.
 
 use super::{Item, feeds::Feed, follower::ComponentFollower};
 use crate::Version;
@@ -23,6 +23,9 @@ const CALLBACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff between retries of a callback.
 const RETRY_BACKOFF: Backoff =
     Backoff::EqualJitter { base: Duration::from_millis(100), max: Duration::from_secs(10) };
+/// The 4xx statuses that say nothing against the change itself. An app's rate limiter or server sends them.
+const TRY_LATER: [StatusCode; 3] =
+    [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_EARLY, StatusCode::TOO_MANY_REQUESTS];
 
 pub(super) struct AppCaller {
     pub(super) world: Arc<dyn World>,
@@ -68,7 +71,9 @@ impl AppCaller {
     async fn notify(&self, id: &str, key: &str, version: &Version) -> bool {
         let (answer, refused) = match self.call(id, key, version).await {
             Ok(status) if status.is_success() => return true,
-            Ok(status) => (status.to_string(), status.is_client_error()),
+            Ok(status) => {
+                (status.to_string(), status.is_client_error() && !TRY_LATER.contains(&status))
+            }
             Err(error) => (error.to_string(), false),
         };
         let store = &*self.store;

@@ -231,7 +231,7 @@ impl Flags {
     }
 
     /// Sets the document of a flag, if the flag has the version `expected` (0: it does not exist; `None`: no
-    /// condition). Returns the new version.
+    /// condition). Returns the new version. If this enables the flag, its roll-out resumes at the step that it had reached.
     ///
     /// # Errors
     /// See [`FlagError`].
@@ -243,6 +243,12 @@ impl Flags {
         signature: &Signature,
         deadline: Deadline,
     ) -> Result<Version, FlagError> {
+        if document.enabled
+            && let Some(rollout) = &mut document.rollout
+            && let Some(paused) = self.paused_since(name, rollout).await?
+        {
+            rollout.resume(paused, self.store.space().now());
+        }
         let mut started = None;
         if let Some(rollout) = document.rollout.as_mut().filter(|rollout| rollout.started.is_none())
         {

@@ -22,6 +22,7 @@ mod document;
 mod flag;
 mod observed;
 mod outcomes;
+mod pause;
 pub mod rollout;
 #[cfg(test)]
 mod tests;

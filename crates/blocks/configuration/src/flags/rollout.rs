@@ -89,6 +89,17 @@ impl Rollout {
         self.step(at).map_or(self.started.unwrap_or_default(), |(_, since)| since)
     }
 
+    /// Moves the start, so that the step which was interrupted at `paused` begins again at `now`. The whole step is repeated,
+    /// since outcomes are counted from the beginning of a step, and its remainder may be too short to judge.
+    pub(super) fn resume(&mut self, paused: Wall, now: Wall) {
+        // The last step never ends. Moving it would show the step before to a process whose clock is behind.
+        if self.step(paused).is_some_and(|(step, _)| Some(step) == self.steps.last()) {
+            return;
+        }
+        let delay = now.0.saturating_sub(self.since(paused));
+        self.started = self.started.map(|started| started.saturating_add(delay));
+    }
+
     /// The step that `now` is in, and when it began.
     fn step(&self, now: Wall) -> Option<(&Step, u64)> {
         let mut since = self.started?;

@@ -197,6 +197,43 @@ async fn report(flags: &Flags, on: (u64, u64), off: (u64, u64)) -> Outcomes {
 }
 
 #[tokio::test(start_paused = true)]
+async fn roll_out_pauses_while_its_flag_is_off() {
+    for (seconds_on, resumed, next) in [(30, 5.0, 50.0), (90, 50.0, 100.0), (150, 100.0, 100.0)] {
+        let (_world, store) = fresh();
+        let flags = Flags::of(&store);
+        let wait = |seconds| store_world(&flags).sleep(Duration::from_secs(seconds));
+        let edit = async |field: &str, value: Value| {
+            let mut document = json!(flags.read("f").await.unwrap().0);
+            document[field] = value;
+            put(&flags, document, None).await.unwrap();
+        };
+        let assert_percent = async |expected: f64| {
+            let rollout = flags.read("f").await.unwrap().0.rollout.unwrap();
+            let percent = rollout.percent(store.space().now());
+            assert!((percent - expected).abs() < 1e-9, "{percent} %, not {expected} %");
+        };
+        let steps = json!([{ "percent": 5, "seconds": 60 }, { "percent": 50, "seconds": 60 }, { "percent": 100 }]);
+        roll_out(&flags, steps).await;
+        wait(seconds_on).await;
+        for owner in ["web", "payments"] {
+            edit("enabled", json!(false)).await;
+            wait(300).await;
+            // An edit during the pause does not move its beginning.
+            edit("owner", json!(owner)).await;
+            wait(300).await;
+            edit("enabled", json!(true)).await;
+            assert_percent(resumed).await;
+            wait(59).await;
+            assert_percent(resumed).await;
+        }
+        // An edit of an enabled flag does not repeat the step.
+        edit("owner", json!("search")).await;
+        wait(2).await;
+        assert_percent(next).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn general_outage_does_not_stop_a_roll_out() {
     let (_world, store) = fresh();
     let flags = Flags::of(&store);

@@ -83,7 +83,9 @@ async fn get(x: &Exchange<'_>, request: Request<'_, GetFlag>) -> Result<Json<Sto
     let mut response = stored(&document, version);
     if let Some(rollout) = &document.rollout {
         let sums = store.flags.outcomes(name, rollout).await.map_err(to_fault)?;
-        let percent = rollout.percent(x.host.world.wall());
+        let paused = store.flags.paused_since(name, rollout).await;
+        let paused = paused.map_err(|error| to_fault(error.into()))?;
+        let percent = rollout.percent(paused.unwrap_or_else(|| x.host.world.wall()));
         response.rollout =
             Some(RolloutProgress { percent, treated: sums.treated, others: sums.others });
     }

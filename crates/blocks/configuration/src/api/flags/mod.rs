@@ -1,5 +1,6 @@
 //! Feature flag API over HTTP: management for operators, evaluation for OpenFeature SDKs.
 
+pub(crate) mod hidden;
 pub mod http;
 pub mod messages;
 pub mod ofrep;
