@@ -12,14 +12,17 @@ pub use strictness::Strictness;
 
 use crate::{
     BLOCKS,
-    components::{facilities::variables, gateway::compile_routes},
+    components::{
+        facilities::variables,
+        gateway::{NO_ROUTES, compile_routes},
+    },
     resources::{Cache, Loaded},
     settings::app::AppSettings,
 };
 use futures_util::FutureExt;
 use outrigger_command::Environment;
 use outrigger_resources::{
-    Body, Configuration, Issue, Origin, Resource, Settings, Severity,
+    Body, Configuration, Issue, Origin, Resource, Settings, Severity, codes,
     system::{self, App, AppGroup, ComponentSource, Extent, InForce, System},
 };
 use outrigger_secrets::{Metadata, Secret, api::factory::open_local};
@@ -82,9 +85,16 @@ pub fn check_with(
     if !files.has_errors() {
         findings.extend(files.system().findings());
     }
-    findings.extend(files.groups.iter().flat_map(|group| route_findings(group, context)));
+    let mut notices = BTreeSet::new();
+    for group in &files.groups {
+        let of_routes = route_findings(group, context);
+        findings.extend(of_routes.issues);
+        notices.extend(of_routes.notices);
+    }
     system::sort(&mut findings);
     strictness.apply(&mut findings);
+    // Even a strict start only prints these, so they stay warnings.
+    findings.extend(notices.into_iter().map(gateway_warning));
     let mut in_force: Vec<_> =
         subject.apps.iter().filter(|app| !app.id.is_empty()).map(tokens).collect();
     in_force.splice(..0, files.system().in_force());
@@ -317,8 +327,26 @@ impl<'a> Group<'a> {
     }
 }
 
+/// What a gateway says about its routes when it starts.
+#[derive(Default)]
+struct RouteFindings {
+    issues: Vec<Issue>,
+    /// What has no effect.
+    notices: Vec<String>,
+}
+
+fn gateway_warning(notice: String) -> Issue {
+    Issue {
+        severity: Severity::Warning,
+        code: codes::BAD_ROUTE.id,
+        origin: Origin::file(Path::new("the routes")),
+        message: notice,
+        remedy: "If that is not intended, correct the Gateway or its routes.".to_owned(),
+    }
+}
+
 /// What a gateway would say about the routes of `group`.
-fn route_findings(group: &Group<'_>, context: &MiddlewareContext) -> Vec<Issue> {
+fn route_findings(group: &Group<'_>, context: &MiddlewareContext) -> RouteFindings {
     let mut ids = BTreeSet::from([GATEWAY_ID]);
     if let Some(gateway) = group.gateway() {
         ids = [gateway.id.as_str()].into();
@@ -333,9 +361,16 @@ fn route_findings(group: &Group<'_>, context: &MiddlewareContext) -> Vec<Issue> 
     }
     let unused_address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let namespace = &group.apps[0].namespace;
-    ids.into_iter()
-        .flat_map(|id| {
-            compile_routes(&group.loaded, id, namespace, unused_address, context, None).1
-        })
-        .collect()
+    let mut findings = RouteFindings::default();
+    for id in ids {
+        let (table, issues) =
+            compile_routes(&group.loaded, id, namespace, unused_address, context, None);
+        findings.issues.extend(issues);
+        findings.notices.extend(table.notices);
+    }
+    if group.gateway().is_none() {
+        // The ids were guesses, and a system needs no gateway.
+        findings.notices.retain(|notice| notice != NO_ROUTES);
+    }
+    findings
 }

@@ -68,7 +68,7 @@ impl Node {
             let context = self.middleware_context();
             let mut of_building = files.findings_of_each_app(&self.environment, &context);
             for group in files.groups.iter().filter(|group| group.gateway().is_some()) {
-                of_building.extend(route_findings(group, &context));
+                of_building.extend(route_findings(group, &context).issues);
             }
             findings.extend(of_building.into_iter().filter(|it| it.severity != Severity::Note));
             system::sort(&mut findings);

@@ -12,6 +12,10 @@ use outrigger_resources::{Body, Issue, Origin, Severity, codes, gateway::Gateway
 use outrigger_server::middleware::MiddlewareContext;
 use std::{net::SocketAddr, path::Path, sync::Arc};
 
+/// The notice of a gateway without routes.
+pub(crate) const NO_ROUTES: &str =
+    "the gateway has no routes: name their folder with --resources-path";
+
 /// Compiles the routes that `loaded` has for `app`.
 ///
 /// # Errors
@@ -70,9 +74,7 @@ pub(crate) fn compile_routes(
         }
     };
     if !own.iter().any(|it| it.is_route()) {
-        table
-            .notices
-            .push("the gateway has no routes: name their folder with --resources-path".to_owned());
+        table.notices.push(NO_ROUTES.to_owned());
     }
     let mut issues = table.lost_guards(&own, &others);
     issues.extend(of_other_namespaces(&own, &others, id, namespace));

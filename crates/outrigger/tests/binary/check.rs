@@ -346,3 +346,17 @@ fn the_gateway_of_a_run_file_takes_the_tokens_of_its_apps_and_not_their_middlewa
     let has_token = |line: &str| line.contains("gateway") && line.contains("API token: set");
     assert!(stdout(&checked).lines().any(has_token), "{checked:?}");
 }
+
+#[test]
+fn the_notices_of_a_gateway_are_warnings() {
+    let sandbox = Sandbox::new();
+    let routes = ROUTES.replace("18080}", "18080}, {name: raw, port: 18081, protocol: TCP}");
+    sandbox.file("resources/routes.yaml", &routes);
+    sandbox.file("resources/private.yaml", GUARDED);
+    for command in [&["check"][..], &["check", "--strict-resources"]] {
+        let checked = sandbox.output(command);
+        assert!(checked.status.success(), "{checked:?}");
+        assert!(stdout(&checked).contains("the listener raw is not served"), "{checked:?}");
+    }
+    assert_eq!(sandbox.output(&["check", "--strict"]).status.code(), Some(10));
+}
