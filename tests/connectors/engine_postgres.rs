@@ -451,3 +451,39 @@ async fn closing_does_not_wait_for_a_server_that_is_away() -> Result<()> {
     ensure!(add(&engine).now_or_never().is_none());
     Ok(within(&*world, Deadline::after(&*world, Duration::from_secs(20)), engine.close()).await?)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_of_the_tables_repeat_no_revision() -> Result<()> {
+    let server = Postgres::shared()?;
+    let (database, url) = server.database()?;
+    let connect = to(&url)?;
+    let commit = async || {
+        let engine = open(&connect, "one").await?;
+        let revision = add(&engine).await;
+        engine.close().await;
+        revision
+    };
+    let copy = |from: &str, into: &str| {
+        let tables = ["head", "entry", "long_entry", "names", "origin"].map(|name| {
+            format!(
+                "create table {into}.outrigger_{name} (like {from}.outrigger_{name} including all);
+                 insert into {into}.outrigger_{name} table {from}.outrigger_{name};"
+            )
+        });
+        let empty = format!("drop schema if exists {into} cascade; create schema {into};");
+        server.sql(&database, &format!("{empty} {}", tables.concat()))
+    };
+    commit().await?;
+    copy("public", "dump")?;
+    let mut lost = commit().await?;
+    for _ in 0..2 {
+        // Stands for the time that passes before each restore.
+        server.sql(&database, "update dump.outrigger_head set time_ms = time_ms - 2000")?;
+        copy("dump", "public")?;
+        let first = commit().await?;
+        ensure!(first > lost, "{first} after {lost}");
+        lost = commit().await?;
+        ensure!(lost == first + 1, "a restart has skipped from {first} to {lost}");
+    }
+    Ok(())
+}

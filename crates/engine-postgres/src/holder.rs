@@ -3,6 +3,7 @@
 use crate::{
     Connect, Standby,
     connection::{self, message_of},
+    origin,
     replication::report_failover,
     schema::{self, Parameter, ms, signed, unsigned},
 };
@@ -107,30 +108,52 @@ pub(crate) async fn hold(
         tracing::warn!("{warning}");
     }
     let (holder, last_timeline) = prepare(&client).await?;
-    let (timeline, gap) = (timeline(&client).await?, signed(schema::REVISION_GAP));
-    let values: [Parameter<'_>; 3] =
-        [(&name, Type::TEXT), (&timeline, Type::TEXT), (&gap, Type::INT8)];
+    let timeline = timeline(&client).await?;
     let acquired = async {
         let Some(over) = claim(&client, schema::HAS_EXPIRED, &[]).await? else { return Ok(None) };
         if over.get(0) {
             world.sleep(HEAD_START).await;
         }
-        claim(&client, schema::ACQUIRE_CLAIM, &values).await
+        let is_copy = origin::is_copy(&client).await?;
+        let gap = revision_gap(Wall(unsigned(over.get(1))), Wall(unsigned(over.get(2))));
+        let values: [Parameter<'_>; 4] = [
+            (&name, Type::TEXT),
+            (&timeline, Type::TEXT),
+            (&signed(gap), Type::INT8),
+            (&is_copy, Type::BOOL),
+        ];
+        let row = claim(&client, schema::ACQUIRE_CLAIM, &values).await?;
+        Ok::<_, Error>(row.map(|row| (row, gap, is_copy)))
     };
-    let row = match acquired.await {
+    let claimed = match acquired.await {
         Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => None,
         claimed => claimed?,
     };
-    let row = row.ok_or(OpenError::InUse { holder })?;
+    let (row, gap, is_copy) = claimed.ok_or(OpenError::InUse { holder })?;
+    if is_copy {
+        tracing::warn!(
+            "the database is a copy, such as a restored dump; etags and fencing tokens skip ahead"
+        );
+    }
     if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
     let last = Committed { revision: unsigned(row.get(1)), time: Wall(unsigned(row.get(2))) };
     if !last_timeline.is_empty() && last_timeline != timeline {
-        report_failover(&client, last.revision.saturating_sub(schema::REVISION_GAP)).await;
+        report_failover(&client, last.revision.saturating_sub(gap)).await;
     }
+    origin::record(&client).await?;
     let sequencer = sequencer(&client, last, &**world).await?;
     Ok(Held { client, epoch: row.get(0), last, has_long: row.get(3), sequencer })
+}
+
+/// How many revisions a new holder skips if commits may be lost. The gap grows with the age of the data, so a database that is set
+/// back to the same point twice does not continue at the same revision twice.
+fn revision_gap(last_commit: Wall, now: Wall) -> u64 {
+    // A store without commits has no age.
+    let time = if last_commit == Wall(0) { now } else { last_commit };
+    let gap = Committed { revision: 0, time }.after_loss(now).revision;
+    gap - gap % schema::GAP_UNIT
 }
 
 /// Builds a sequencer that continues after `last`, with the upcoming expiries and the ids of recent commits.

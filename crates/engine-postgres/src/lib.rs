@@ -29,6 +29,7 @@ mod history;
 mod holder;
 mod import;
 mod latest;
+mod origin;
 mod pool;
 mod readers;
 mod replication;

@@ -76,7 +76,9 @@ impl Replication {
 /// Logs and records that the database is at revision `found`, although `acknowledged` was committed.
 pub(crate) async fn report_loss(client: &Client, found: u64, acknowledged: u64) {
     // The lost part may include the gap that an earlier loss left.
-    let lost_commits = (acknowledged - found) % schema::REVISION_GAP;
+    let distance = acknowledged - found;
+    let lost_commits =
+        if distance < schema::REVISION_GAP { distance } else { distance % schema::GAP_UNIT };
     tracing::error!(
         lost_commits,
         "PostgreSQL has lost acknowledged commits, as after a failover to an asynchronous standby"

@@ -7,6 +7,7 @@
 //! | `outrigger_long_entry` | entries whose keys are too long for an index |
 //! | `outrigger_names` | the ids of the commits of the last minute, a row for each transaction |
 //! | `outrigger_standby` | when a runtime was last ready to take over; made by the first |
+//! | `outrigger_origin` | one row: where the last holder found these tables, which tells a restored dump from the original |
 //! | `outrigger_loss` | a row for each time that acknowledged commits were lost, or with 0 commits may have been; made with the first |
 //!
 //! No statement is prepared by name and no setting outlives its transaction, so that poolers in transaction mode work.
@@ -29,6 +30,8 @@ pub(crate) const INDEXED_BYTES_MAX: usize = 2_000;
 pub(crate) const CLAIM_TTL: Duration = Duration::from_secs(5);
 /// Revisions that are skipped where commits may have been lost, so that none is given out twice.
 pub(crate) const REVISION_GAP: u64 = outrigger_keyspace::limits::REVISIONS_SKIPPED;
+/// Every gap is a multiple of this, so that the commits on both sides of a gap can still be counted.
+pub(crate) const GAP_UNIT: u64 = 1 << 20;
 
 /// Creates the tables. An advisory lock serializes concurrent runs.
 pub(crate) const CREATE_TABLES: &str = "
@@ -55,16 +58,18 @@ pub(crate) async fn has_table(client: &Client, name: &str) -> Result<bool, Error
 /// The WAL timeline. It changes when a standby is promoted, which may lack the last commits.
 pub(crate) const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
-/// Has a row if the claim is over, which says whether it has expired rather than been released.
+/// Has a row if the claim is over, which says whether it has expired rather than been released. Then follow the
+/// time of the last commit and the server's time.
 pub(crate) const HAS_EXPIRED: &str = "
-SELECT until_ms > 0 FROM outrigger_head WHERE until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint FOR UPDATE";
+SELECT until_ms > 0, time_ms, (extract(epoch FROM clock_timestamp()) * 1000)::bigint
+FROM outrigger_head WHERE until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint FOR UPDATE";
 
-/// Claims the database. After a timeline change, which may have lost commits, revisions skip far beyond all
+/// Claims the database. After a timeline change or in a copy (`$4`), which may have lost commits, revisions skip far beyond all
 /// acknowledged ones, so that none is used twice.
 pub(crate) const ACQUIRE_CLAIM: &str = "
 UPDATE outrigger_head SET epoch = epoch + 1, holder = $1, timeline = $2,
   until_ms = (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 5000,
-  revision = CASE WHEN timeline IN ('', $2) THEN revision ELSE revision + $3 END
+  revision = CASE WHEN timeline IN ('', $2) AND NOT $4 THEN revision ELSE revision + $3 END
 WHERE until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint
 RETURNING epoch, revision, time_ms, EXISTS (SELECT FROM outrigger_long_entry)";
 
