@@ -143,3 +143,25 @@ fn failures_are_reported_and_leave_no_files() -> Result<()> {
     ensure!(!folder.join("target").exists(), "something was restored");
     Ok(())
 }
+
+#[test]
+fn access_that_escapes_a_revocation_is_warned_of() -> Result<()> {
+    let folder = Folder::new("revoked")?;
+    let path = |name: &str| folder.join(name).to_string_lossy().into_owned();
+    let notes = |data: &str, arguments: &[&str]| -> Result<String> {
+        let output = outrigger(&[arguments, &["--data-dir", &path(data)]].concat())?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(String::from_utf8(output.stderr)?)
+    };
+    notes("data", &["ca", "init"])?;
+    ensure!(notes("data", &["ca", "token", "--store"])?.contains("cannot be revoked"));
+    for host in ["north", "south", "south"] {
+        ensure!(!notes("data", &["ca", "token", "--store", "--host", host])?.contains("warning"));
+    }
+    notes("data", &["host", "revoke", "north"])?;
+    notes("data", &["backup", &path("backup")])?;
+    notes("data", &["host", "revoke", "south"])?;
+    let restored = notes("restored", &["restore", &path("backup")])?;
+    ensure!(restored.contains("revoked after the backup: south;"), "{restored}");
+    Ok(())
+}

@@ -217,3 +217,24 @@ fn a_component_that_is_cut_off_keeps_its_protections() -> Result<()> {
     eventually("the reload", || is_open().then_some(()));
     Ok(())
 }
+
+#[test]
+fn a_guard_of_the_http_api_warns_that_grpc_is_open() -> Result<()> {
+    const WARNING: &str = "guard in httpPipeline does not check the gRPC API";
+    const GUARD: &str = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: guard},
+        spec: {type: middleware.http.routerchecker, version: v1, metadata: [{name: rule, value: '^/v1.0/'}]}}";
+    const PIPELINE: &str =
+        "{apiVersion: dapr.io/v1alpha1, kind: Configuration, metadata: {name: shop},
+        spec: {httpPipeline: {handlers: [{name: guard, type: middleware.http.routerchecker}]}}}";
+    let folder = Folder::new("guard")?;
+    let file = folder.write("shop.yaml", PIPELINE)?.display().to_string();
+    let start = || Start::sidecar("shop").resource("guard.yaml", GUARD).flag("--config", &file);
+    for (start, warns) in
+        [(start(), true), (start().environment("DAPR_API_TOKEN", "sesame"), false)]
+    {
+        let mut node = start.ready()?;
+        node.stop()?;
+        assert_eq!(node.log().contains(WARNING), warns, "{}", node.log());
+    }
+    Ok(())
+}

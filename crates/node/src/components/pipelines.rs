@@ -81,6 +81,18 @@ impl Builder<'_> {
                 .notices
                 .push("appHttpPipeline has no effect: the app speaks gRPC".to_owned());
         }
+        // Not an error, as in Dapr: the gRPC port may be out of reach in another way.
+        if self.app.api.api_token.is_none() && self.app.gateway.is_none() {
+            let guard = components.iter().find(|one| {
+                one.is_guard() && before_api.iter().any(|handler| handler.name == one.head.name)
+            });
+            self.assembly.notices.extend(guard.map(|guard| {
+                format!(
+                    "{} in {api_place} does not check the gRPC API: set DAPR_API_TOKEN to protect that API",
+                    guard.head.name
+                )
+            }));
+        }
         Ok(())
     }
 

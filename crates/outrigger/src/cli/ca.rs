@@ -377,6 +377,11 @@ async fn token(authority: &Authority, store: &Space, args: &TokenArgs) -> Outcom
         None => authority.token(namespace, app_id).await.map(|token| (token, None)),
     };
     let (token, named) = made.map_err(source_failed)?;
+    if args.store && named.is_none() {
+        output::note(
+            "warning: the access that this token gives never expires and cannot be revoked; add --host NAME",
+        );
+    }
     // Only the token goes to stdout, so that it can be piped; the usage hint goes to stderr.
     let text = token.text();
     if args.output.format() == OutputFormat::Table {

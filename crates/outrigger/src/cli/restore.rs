@@ -11,7 +11,9 @@ use outrigger_command::{
     output::{self, OutputArgs},
 };
 use outrigger_engine_local::Goal;
-use outrigger_kernel::Wall;
+use outrigger_identity::HostList;
+use outrigger_kernel::{Wall, World};
+use outrigger_keyspace::Space;
 use outrigger_node::backups::{RestoreOptions, Source, Staged};
 use serde_json::json;
 use std::{
@@ -19,6 +21,7 @@ use std::{
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     process::ExitCode,
+    sync::Arc,
 };
 
 /// The folder inside a data folder in which its store is built.
@@ -111,11 +114,14 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     options.payloads_to = args.payloads_to;
     let source = args.key.source(&args.location, WHAT, &context)?;
     let is_archive = matches!(source, Source::Archive(_));
-    let stage = async |folder| {
-        source
+    let mut hosts = Vec::new();
+    let stage = async |folder| -> Result<Staged, Failure> {
+        let staged = source
             .stage(goal, options, folder, client(&context))
             .await
-            .map_err(|error| failure(&args.location, WHAT, &error))
+            .map_err(|error| failure(&args.location, WHAT, &error))?;
+        hosts = admitted_hosts(&staged, &context).await?;
+        Ok(staged)
     };
     let url = match args.store {
         None => args.data.database(&context)?.map(|database| database.url),
@@ -136,9 +142,16 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
         args.output.format(),
         &format!("{destination} is as it was at revision {revision}, {time}"),
         "revision",
-        &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits, "unfinished": unfinished, "missing": missing }),
+        &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits, "unfinished": unfinished, "missing": missing, "hosts": hosts }),
     );
     note_remains(unfinished, missing.as_deref());
+    if !hosts.is_empty() {
+        output::note(&format!(
+            "warning: the tokens of these hosts are valid, even if they were revoked after the backup: {}; \
+             repeat any such `outrigger host revoke`",
+            hosts.join(", ")
+        ));
+    }
     if is_archive {
         output::note(
             "give the restored store a new location for its backups: this one stays that of the old store",
@@ -148,6 +161,23 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
         output::note("no work goes out until `outrigger restored release`");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The hosts that have a valid token in the restored store. Only the operator knows which of them were revoked later.
+async fn admitted_hosts(staged: &Staged, context: &Context) -> Result<Vec<String>, Failure> {
+    let unreadable = || failed(&staged.folder.display().to_string(), "read");
+    let world: Arc<dyn World> = context.world.clone();
+    let engine = staged.open(&world).map_err(|error| unreadable().why(error))?;
+    let entries = HostList::new(Space::new(engine.clone(), Arc::clone(&world))).all().await;
+    engine.close().await;
+    let mut names: Vec<_> = entries
+        .map_err(|error| unreadable().why(error))?
+        .into_iter()
+        .filter(|it| it.revoked.is_none() && it.credential.check_expiry(world.wall()).is_ok())
+        .map(|it| it.credential.name)
+        .collect();
+    names.dedup();
+    Ok(names)
 }
 
 async fn into_folder(
