@@ -23,11 +23,12 @@ groups:
         for: 7m
         labels: {severity: ticket}
         annotations: {summary: "{{ or $labels.app_id `The system` }} has a problem of the kind {{ $labels.kind }}; run outrigger doctor"}
-      # Without a schedule, a backup is expected every day.
+      # Without a schedule, a backup is expected every day. Each series is compared by itself, since they may be of several stores.
       - alert: OutriggerBackupOld
         expr: >-
-          min(min_over_time(outrigger_backup_age_seconds[2m]))
-          > 900 + 2 * (max(max_over_time(outrigger_backup_interval_seconds[2m])) or vector(86400))
+          max(min_over_time(outrigger_backup_age_seconds[2m])
+          > 900 + 2 * (max_over_time(outrigger_backup_interval_seconds[2m])
+          or 86400 * present_over_time(outrigger_backup_age_seconds[2m])))
         labels: {severity: ticket}
         annotations: {summary: "The last good backup is {{ $value | humanizeDuration }} old; run outrigger doctor"}
       - alert: OutriggerSloBurn
