@@ -285,6 +285,21 @@ fn a_command_runs_under_a_lock_and_ends_with_it() -> Result<()> {
 }
 
 #[test]
+fn the_children_of_a_command_end_when_the_holder_of_its_lock_is_killed() -> Result<()> {
+    let data = Folder::new("locks-children")?;
+    let node = sidecar("commands", &data)?;
+    // The first pause lets `lock run` finish starting the command.
+    let script = "sleep 1; (trap ': >ended' TERM; sleep 60 & : >began; wait) & wait";
+    let mut line = command(&node, &["lock", "run", "locks", "job", "--", "/bin/sh", "-c", script])?;
+    let mut holder = line.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    eventually("the child", || node.home.join("began").exists().then_some(()));
+    holder.kill()?;
+    holder.wait()?;
+    eventually("the end of the child", || node.home.join("ended").exists().then_some(()));
+    Ok(())
+}
+
+#[test]
 fn dead_processes_lose_their_locks_and_queue_positions() -> Result<()> {
     let data = Folder::new("locks-dead")?;
     let one = sidecar("one", &data)?;

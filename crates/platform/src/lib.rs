@@ -1,6 +1,6 @@
 //! # Platform: what differs between operating systems
 //!
-//! Each item here has two implementations. `linux` uses `/proc`, `prctl` and inotify. `portable` serves macOS and other Unix
+//! Most items here have two implementations. `linux` uses `/proc`, `prctl` and inotify. `portable` serves macOS and other Unix
 //! systems, and uses POSIX calls and the programs `sh`, `ps` and `lsof`. No other crate asks which system it runs on.
 //!
 //! | need | Linux | portable |
@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 mod disk_room;
+mod group_tie;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
@@ -38,6 +39,7 @@ use portable as system;
 use std::fmt;
 
 pub use disk_room::DiskRoom;
+pub use group_tie::GroupTie;
 pub use socket_folder::SocketFolder;
 pub use system::{
     children::{ChildTie, adopt_orphans, own_program, prepare_child},

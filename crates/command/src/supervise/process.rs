@@ -10,7 +10,7 @@ use nix::{
     unistd::Pid,
 };
 use outrigger_kernel::World;
-use outrigger_platform::ChildTie;
+use outrigger_platform::{ChildTie, GroupTie};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -78,6 +78,7 @@ pub struct Process {
     child: Child,
     group: Pid,
     _tie: ChildTie,
+    _group_tie: Option<GroupTie>,
     log: Arc<LogForwarder>,
     world: Arc<dyn World>,
 }
@@ -107,7 +108,12 @@ impl Process {
         let name = command.line.first().cloned().unwrap_or_default();
         let log = LogForwarder::new(&name, Prefix::Banner, false, None);
         let input = if std::io::stdin().is_terminal() { Stdio::null() } else { Stdio::inherit() };
-        Self::begin(command, &[], log, world, [input, Stdio::inherit(), Stdio::inherit()])
+        let mut process =
+            Self::begin(command, &[], log, world, [input, Stdio::inherit(), Stdio::inherit()])?;
+        // Such a command is often a script that runs under a lock, and its children must not go on without that. In an image
+        // without a shell, only the command itself is tied.
+        process._group_tie = GroupTie::new(process.pid()).ok();
+        Ok(process)
     }
 
     fn begin(
@@ -156,7 +162,7 @@ impl Process {
             not_started(error)
         })?;
         log.forward(&*world, child.stdout.take(), child.stderr.take());
-        Ok(Self { child, group, _tie: tie, log, world })
+        Ok(Self { child, group, _tie: tie, _group_tie: None, log, world })
     }
 
     /// Its id, which is also the id of its group.

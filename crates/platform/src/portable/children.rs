@@ -1,39 +1,7 @@
-//! Ends a child with its parent: a shell in the child's process group reads from a pipe that only the parent holds open. When
-//! the parent dies, the read ends, and the shell signals its group.
+//! Ends a child with its parent, by a tie to its process group.
 
-use std::{io, path::PathBuf, process::Stdio, sync::OnceLock};
-use tokio::process::{Child, Command};
-
-/// The process id 0 stands for the shell's own group.
-const WATCHER: &str = "read -r line; kill -TERM 0";
-
-/// The parent's half of the arrangement by which a child gets SIGTERM when its parent dies, even by SIGKILL. Keep it for as
-/// long as the child runs: dropping it may send the signal too. The child's half is [`prepare_child`].
-#[derive(Debug)]
-pub struct ChildTie {
-    /// The shell, with the writing end of its pipe. `None` if the child had already ended.
-    _watcher: Option<Child>,
-}
-
-impl ChildTie {
-    /// Ties the child that leads the process group `group` to this process.
-    ///
-    /// # Errors
-    /// If the shell cannot be started.
-    pub fn new(group: i32) -> io::Result<Self> {
-        let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", WATCHER]).process_group(group);
-        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        match shell.spawn() {
-            Ok(watcher) => Ok(Self { _watcher: Some(watcher) }),
-            // A process group whose members have all ended cannot be joined.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                Ok(Self { _watcher: None })
-            }
-            Err(error) => Err(error),
-        }
-    }
-}
+pub use crate::GroupTie as ChildTie;
+use std::{io, path::PathBuf, sync::OnceLock};
 
 /// The child's half of a [`ChildTie`]. Call it just before the child executes its program.
 ///
