@@ -128,6 +128,34 @@ fn a_roll_out_whose_calls_fail_stops_itself() -> Result<()> {
 }
 
 #[test]
+fn an_uncaught_exception_counts_against_the_variant_of_its_trace() -> Result<()> {
+    const FLAG: &str = "/v1.0-alpha1/flags/checkout";
+    let app = App::start(|incoming| match incoming.path.as_str() {
+        "/pay" => Reply::status(500),
+        _ => Reply::status(200).with("outrigger-flags", "checkout=off"),
+    })?;
+    let shop = Start::sidecar("shop").app_port(app.port).ready()?;
+    let steps = json!([{ "percent": 50, "seconds": 3600 }, { "percent": 100 }]);
+    let flag = json!({ "rollout": { "variant": "on", "steps": steps } });
+    ensure!(shop.send("PUT", FLAG, &[], flag.to_string().as_bytes())?.status == 200);
+
+    shop.get("/v1.0/invoke/shop/method/browse")?;
+    let trace = [("traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")];
+    let served = eventually("the flag to be known", || {
+        let context = br#"{"context": {"targetingKey": "ann"}}"#;
+        let response =
+            shop.send("POST", "/ofrep/v1/evaluate/flags/checkout", &trace, context).ok()?;
+        response.json()["value"].as_bool()
+    });
+    ensure!(shop.send("POST", "/v1.0/invoke/shop/method/pay", &trace, b"")?.status == 500);
+    let group = if served { "treated" } else { "others" };
+    eventually("the failure to be counted", || {
+        (shop.get(FLAG).ok()?.json()["rollout"][group]["failed"] == 1).then_some(())
+    });
+    Ok(())
+}
+
+#[test]
 fn a_subscription_is_told_nothing_while_its_store_is_out_of_scope() -> Result<()> {
     let scoped = |apps: &str| {
         format!(

@@ -111,6 +111,8 @@ pub struct AppChannel {
     inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
     response_hook: OnceLock<ResponseHook>,
     unanswered_hook: OnceLock<UnansweredHook>,
+    /// Whether any response has had the header of the response hook.
+    sets_hook_header: AtomicBool,
     is_callback: OnceLock<callbacks::RequestTest>,
     watch: ArcSwapOption<Arc<dyn CallWatch>>,
     version: ArcSwap<String>,
@@ -240,6 +242,7 @@ impl AppChannel {
             inbound: ArcSwapOption::empty(),
             response_hook: OnceLock::new(),
             unanswered_hook: OnceLock::new(),
+            sets_hook_header: AtomicBool::new(false),
             is_callback: OnceLock::new(),
             watch: ArcSwapOption::empty(),
             version: ArcSwap::default(),
@@ -402,7 +405,8 @@ impl AppChannel {
         drop(self.response_hook.set(hook));
     }
 
-    /// Has `hook` told the trace of each later call that the app receives and does not respond to. Only the first hook counts.
+    /// Has `hook` told the trace of each later call that the app receives and does not respond to. A framework's
+    /// error page counts as no response. Only the first hook counts.
     pub fn on_no_response(
         &self,
         hook: impl Fn(outrigger_kernel::TraceContext) + Send + Sync + 'static,
@@ -513,19 +517,33 @@ impl AppChannel {
             Unanswered::begin(self.unanswered_hook.get(), trace.as_ref(), &*self.world);
         let mut result = self.exchange(request, timeouts).await;
         if let Some(unanswered) = unanswered {
-            unanswered.end(result.as_ref().err());
+            match &result {
+                Ok(response) if self.is_uncaught(response) => unanswered.end_uncaught(),
+                _ => unanswered.end(result.as_ref().err()),
+            }
         }
         watched.into_iter().for_each(|it| it.end(&mut result));
         let mut response = result?;
-        if let Some(hook) = self.response_hook.get()
-            && response.headers().contains_key(&hook.header)
-        {
+        if let Some(hook) = self.hook_for(&response) {
+            self.sets_hook_header.store(true, Ordering::Relaxed);
             (hook.run)(&mut response);
         }
         if response.status().is_server_error() || response.headers().contains_key(GRPC_STATUS) {
             self.no_retry.mark(trace.as_ref(), &mut response, &*self.world);
         }
         Ok(response)
+    }
+
+    /// Whether `response` is a framework's error page: it lacks the header that the app's own responses have.
+    fn is_uncaught(&self, response: &Response<Body>) -> bool {
+        response.status().is_server_error()
+            && self.hook_for(response).is_none()
+            && self.sets_hook_header.load(Ordering::Relaxed)
+    }
+
+    /// The response hook, if `response` has its header.
+    fn hook_for(&self, response: &Response<Body>) -> Option<&ResponseHook> {
+        self.response_hook.get().filter(|hook| response.headers().contains_key(&hook.header))
     }
 
     pub(crate) async fn exchange(

@@ -1,4 +1,5 @@
 //! Tells a hook of the calls that the app has received and has not responded to, because it has crashed or hangs.
+//! A framework's error page for an uncaught exception counts too: the handler has not responded.
 
 use super::ABANDONED_AFTER;
 use crate::CallError;
@@ -27,6 +28,11 @@ impl<'a> Unanswered<'a> {
         let hook = hook?;
         let trace = TraceContext::parse(trace?.to_str().ok()?)?;
         Some(Box::new(Self { hook, world, began: world.mono(), trace, has_broken_off: None }))
+    }
+
+    /// Ends a call whose handler has failed before it could respond.
+    pub(crate) fn end_uncaught(mut self) {
+        self.has_broken_off = Some(true);
     }
 
     pub(crate) fn end(mut self, error: Option<&CallError>) {

@@ -9,7 +9,7 @@ use super::{
     rollout::{Rollout, Stopped, Tally, judge},
 };
 use crate::{ApplyError, Signature, tables::OUTCOMES};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Durability, KeyRange, Level, Write};
 use std::collections::BTreeMap;
 
@@ -75,8 +75,19 @@ impl Flags {
     /// # Errors
     /// See [`FlagError`].
     pub async fn outcomes(&self, name: &str, rollout: &Rollout) -> Result<Outcomes, FlagError> {
+        self.outcomes_at(name, rollout, self.store.space().now()).await
+    }
+
+    /// The same for the step that the roll-out was in at `time`.
+    pub(crate) async fn outcomes_at(
+        &self,
+        name: &str,
+        rollout: &Rollout,
+        time: Wall,
+    ) -> Result<Outcomes, FlagError> {
         let keys = [(1, 1), (1, 0), (0, 1), (0, 0)];
-        let keys = keys.map(|(treated, success)| self.counter(name, rollout, treated, success));
+        let keys = keys
+            .map(|(treated, success)| self.counter(name, rollout.since(time), treated, success));
         let snapshot = self.store.space().snapshot(Level::Linearizable).await;
         let snapshot = snapshot.map_err(crate::GetError::from)?;
         let counters = snapshot.get_many(&keys).await.map_err(crate::GetError::from)?;
@@ -100,6 +111,7 @@ impl Flags {
         rollout: &Rollout,
         reported: &BTreeMap<String, Tally>,
     ) -> Result<(), FlagError> {
+        let since = rollout.since(self.store.space().now());
         let mut writes = Vec::new();
         for (variant, tally) in reported {
             let treated = u8::from(*variant == rollout.variant);
@@ -107,7 +119,7 @@ impl Flags {
                 let delta = i64::try_from(count.min(OUTCOMES_MAX)).unwrap_or_default();
                 if delta > 0 {
                     writes.push(Write::Add {
-                        key: self.counter(name, rollout, treated, success),
+                        key: self.counter(name, since, treated, success),
                         delta,
                     });
                 }
@@ -134,8 +146,7 @@ impl Flags {
         }
     }
 
-    fn counter(&self, name: &str, rollout: &Rollout, treated: u8, success: u8) -> bytes::Bytes {
-        let since = rollout.since(self.store.space().now());
+    fn counter(&self, name: &str, since: u64, treated: u8, success: u8) -> bytes::Bytes {
         OUTCOMES.key(&(self.store.name().to_owned(), name.to_owned(), since, treated, success))
     }
 }

@@ -82,10 +82,11 @@ async fn get(x: &Exchange<'_>, request: Request<'_, GetFlag>) -> Result<Json<Sto
     let (document, version) = store.flags.read(name).await.map_err(to_fault)?;
     let mut response = stored(&document, version);
     if let Some(rollout) = &document.rollout {
-        let sums = store.flags.outcomes(name, rollout).await.map_err(to_fault)?;
         let paused = store.flags.paused_since(name, rollout).await;
         let paused = paused.map_err(|error| to_fault(error.into()))?;
-        let percent = rollout.percent(paused.unwrap_or_else(|| x.host.world.wall()));
+        let time = paused.unwrap_or_else(|| x.host.world.wall());
+        let sums = store.flags.outcomes_at(name, rollout, time).await.map_err(to_fault)?;
+        let percent = rollout.percent(time);
         response.rollout =
             Some(RolloutProgress { percent, treated: sums.treated, others: sums.others });
     }
