@@ -207,9 +207,18 @@ fn own<'n>(
     None
 }
 
+/// Whether the document of `spec` attaches itself to a gateway or a route, as other gateways' logins and rate limits do.
+fn targets_gateway(spec: &Node) -> bool {
+    let lists = ["targetRefs", "targetSelectors"].into_iter().filter_map(|key| spec.get(key));
+    let targets = lists.flat_map(Node::items).map(|it| &**it).chain(spec.get("targetRef"));
+    targets
+        .filter_map(|it| it.get("kind")?.text())
+        .any(|kind| matches!(kind, "Gateway" | "HTTPRoute" | "GRPCRoute"))
+}
+
 fn foreign<T>(
     report: &mut Report,
-    fields: &Fields<'_>,
+    fields: &mut Fields<'_>,
     api_version: &str,
     kind: &str,
     severity: Severity,
@@ -222,6 +231,14 @@ fn foreign<T>(
             let origin = report.origin(position);
             let issue = Issue::new(severity, codes::UNKNOWN_VERSION, origin, message);
             report.push(issue.remedy(format!("Did you mean {near}/v1alpha1?")));
+        }
+        None if fields.get("spec").is_some_and(targets_gateway) => {
+            let message = format!(
+                "{kind} of {api_version} is a policy for another gateway, and is not enforced"
+            );
+            let issue =
+                Issue::new(Severity::Warning, codes::FOREIGN, report.origin(position), message);
+            report.push(issue.remedy("Write it as a RoutePolicy, or remove it.".to_owned()));
         }
         None => {
             let message = format!("{kind} of {api_version} belongs to another API and is skipped");
