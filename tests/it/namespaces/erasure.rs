@@ -128,8 +128,12 @@ fn a_deleted_namespace_takes_its_own_payloads_along() -> Result<()> {
         fs::read_dir(blobs.path())?.map(|entry| Ok(fs::read_to_string(entry?.path())?)).collect()
     };
     assert_eq!(payloads()?.len(), 2);
-    store.command("namespace delete trial --yes")?;
-    store.command("namespace delete live --yes --keep-payloads")?;
+    assert!(store.refusal("namespace delete trial").contains("--delete-payloads"));
+    store.command(&format!(
+        "namespace delete trial --yes --delete-payloads {}",
+        blobs.path().display()
+    ))?;
+    store.command("namespace delete live --yes")?;
     assert!(matches!(&payloads()?[..], [only] if only.contains("livelive")));
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::{Client, client::if_found, generation::NEW};
 use object_store::{ObjectStore, ObjectStoreExt};
 use outrigger_kernel::disk::Disk;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io::{
         self,
         ErrorKind::{InvalidData, NotFound, UnexpectedEof},
@@ -192,19 +192,15 @@ fn put_back(client: &Client, location: &str, name: &str, data: Vec<u8>) -> io::R
     Ok(())
 }
 
-/// Deletes `payloads` at their locations.
+/// Deletes those of `payloads` that are at `location`, wherever they were uploaded to.
 ///
 /// # Errors
-/// If a location cannot be reached. The deletion can be repeated then.
-pub fn delete(client: &Client, payloads: &Payloads) -> io::Result<()> {
-    for location in BTreeSet::from_iter(payloads.values()) {
-        let store = open(client, location)?;
-        for (name, _) in payloads.iter().filter(|(_, it)| *it == location) {
-            // A short name could be that of another program's file.
-            if name.len() == NAME_BYTES {
-                if_found(client.wait(store.delete(&checked(name)?.into())))?;
-            }
-        }
+/// If the location cannot be reached. The deletion can be repeated then.
+pub fn delete(client: &Client, payloads: &Payloads, location: &str) -> io::Result<()> {
+    let store = open(client, location)?;
+    // A shorter name could be that of another program's file.
+    for name in payloads.keys().filter(|it| it.len() == NAME_BYTES) {
+        if_found(client.wait(store.delete(&checked(name)?.into())))?;
     }
     Ok(())
 }

@@ -128,7 +128,10 @@ mod topic_log;
 
 pub use block::EventsBlock;
 pub use broker::{Broker, BrokerSettings, KeepHandled};
-pub use claim_check::{BlobError, BlobStore, ClaimCheck, collector::stored_blobs};
+pub use claim_check::{
+    BlobError, BlobStore, ClaimCheck,
+    collector::{all_blobs, stored_blobs},
+};
 pub use consumers::{Consumer, Delivery, StartOrder, Verdict, deliver_until};
 pub use dead_letters::{
     DEAD_LETTERS_MAX, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,

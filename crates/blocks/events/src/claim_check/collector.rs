@@ -125,6 +125,16 @@ async fn is_referenced(
     Ok(referenced)
 }
 
+/// As [`stored_blobs`], with those whose upload or deletion was interrupted.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn all_blobs(space: &Space) -> Result<BTreeMap<String, String>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let rows = Scan::new(&*snapshot, &BLOBS, BLOBS.range(&())).rows().await?;
+    Ok(rows.into_iter().map(|row| (row.key.1, row.value.location)).collect())
+}
+
 /// The [location](super::BlobStore::location) of each blob that has been uploaded and is not being deleted, by its name.
 ///
 /// # Errors

@@ -6,16 +6,13 @@ use crate::cli::{
     restored::store_failed,
     store::{audit, check_confirmed},
 };
-use outrigger_backups::{
-    payloads,
-    tables::{self, RESTORE},
-};
+use outrigger_backups::payloads::{self, Payloads};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
     output,
 };
-use outrigger_events::stored_blobs;
+use outrigger_events::all_blobs;
 use outrigger_identity::HostList;
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{
@@ -24,7 +21,7 @@ use outrigger_namespaces::{
     transfer,
 };
 use outrigger_node::{BLOCKS, identity::source_failed};
-use std::io;
+use std::{collections::BTreeSet, io};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct DeleteArgs {
@@ -33,9 +30,10 @@ pub(super) struct DeleteArgs {
     /// Confirm the deletion.
     #[arg(long)]
     yes: bool,
-    /// Leave the payloads of its claim checks in their folder or bucket.
-    #[arg(long)]
-    keep_payloads: bool,
+    /// Also delete the payloads of its claim checks from this folder or bucket.
+    // The location that the store has recorded is not trusted: in a restored copy it is still that of the original.
+    #[arg(long, value_name = "LOCATION")]
+    delete_payloads: Vec<String>,
 }
 
 pub(super) async fn run(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome {
@@ -48,11 +46,19 @@ pub(super) async fn run(args: &DeleteArgs, store: &Space, context: &Context) -> 
     }
     let range = store.under(prefix_of(namespace.own_range(name)?));
     named.common.data.check_stopped(&range, |_| true, context).await?;
+    let stored = all_blobs(&range).await.map_err(store_failed)?;
+    for location in BTreeSet::from_iter(stored.values()) {
+        if !args.delete_payloads.contains(location) {
+            output::note(&format!(
+                "it has payloads of claim checks in {location:?}, which stay unless --delete-payloads names that location"
+            ));
+        }
+    }
     check_confirmed(args.yes, format!("this deletes all data of the namespace {name} for good"))?;
     audit(store, "DeleteNamespace", context).await;
     // First, since only the namespace's rows know their names.
-    if !args.keep_payloads {
-        delete_payloads(&range, context).await?;
+    for location in &args.delete_payloads {
+        delete_payloads(stored.clone(), location.clone(), context).await?;
     }
     // A later namespace of this name may be another team's.
     let hosts = HostList::new(store.clone());
@@ -66,20 +72,21 @@ pub(super) async fn run(args: &DeleteArgs, store: &Space, context: &Context) -> 
     named.done("is deleted; `outrigger compact` erases it from the disks")
 }
 
-async fn delete_payloads(range: &Space, context: &Context) -> Result<(), Failure> {
-    let stored = stored_blobs(range).await.map_err(store_failed)?;
-    let restore = tables::read(&range.whole(), &RESTORE).await.map_err(store_failed)?;
-    if !stored.is_empty() && restore.is_some_and(|it| it.is_held) {
-        output::note(
-            "the payloads of its claim checks stay: this store is a held copy, and the original may need them",
-        );
-        return Ok(());
-    }
+async fn delete_payloads(
+    stored: Payloads,
+    location: String,
+    context: &Context,
+) -> Result<(), Failure> {
     let client = client(context);
-    let deleted = tokio::task::spawn_blocking(move || payloads::delete(&client, &stored)).await;
+    let deleted =
+        tokio::task::spawn_blocking(move || payloads::delete(&client, &stored, &location)).await;
     deleted.map_err(io::Error::other).flatten().map_err(|error| {
-        Failure::new("OUTR-0048", Exit::Unavailable, "the payloads of the namespace's claim checks cannot be deleted")
-            .why(error)
-            .help("repeat the command where it can reach them, with credentials as for a backup; or add --keep-payloads")
+        Failure::new(
+            "OUTR-0048",
+            Exit::Unavailable,
+            "the payloads of the namespace's claim checks cannot be deleted",
+        )
+        .why(error)
+        .help("repeat the command where it can reach them, with credentials as for a backup")
     })
 }
