@@ -54,7 +54,9 @@ set -aev -o pipefail
 /// The pages that `OUTRIGGER_PAGES` names, or else all that have samples.
 fn pages() -> Result<Vec<PathBuf>> {
     let root = tools::root();
-    if let Ok(named) = env::var("OUTRIGGER_PAGES") {
+    if let Ok(named) = env::var("OUTRIGGER_PAGES")
+        && !named.trim().is_empty()
+    {
         return Ok(named.split_whitespace().map(|page| root.join(page)).collect());
     }
     let mut pages = vec![root.join("README.md"), root.join("docs/start.md")];

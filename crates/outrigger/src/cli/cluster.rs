@@ -91,6 +91,7 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
     let (folder, format) = (common.data.folder(&context)?, common.output.format());
     let file = ClusterFile::read(&folder).map_err(failed)?.ok_or_else(|| {
         Failure::new("OUTR-0022", Exit::NotFound, format!("{} is not a node of a cluster", folder.display()))
+            .help("a new node counts only once it has reached the others; until then its log says `waiting for the cluster`")
             .help("name a node's folder with --data-dir, or create a cluster: outrigger run --cluster HOST:50002")
     });
     if let ClusterCommand::Rejoin(_) = subcommand {

@@ -13,6 +13,7 @@ use outrigger_node::{
 use std::{
     fmt::Write,
     io::{IsTerminal, Write as _, stderr},
+    net::{Ipv4Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -52,7 +53,7 @@ pub(super) fn head(
     };
     let mut out = format!("\n  Outrigger {}  data {data}\n\n", env!("CARGO_PKG_VERSION"));
     match sidecars {
-        [sidecar] => one(&mut out, sidecar.ports()),
+        [sidecar] => one(&mut out, sidecar),
         sidecars => many(&mut out, sidecars),
     }
     if let Some(console) = console {
@@ -89,11 +90,12 @@ pub(super) fn console(url: &str, console: &Console, world: &dyn World) -> String
     }
 }
 
-fn one(out: &mut String, ports: &Ports) {
+fn one(out: &mut String, sidecar: &Sidecar) {
+    let ports = sidecar.ports();
     let http = format!("http://127.0.0.1:{:<6} (DAPR_HTTP_PORT set for your app)", ports.http);
     line(out, "Dapr HTTP API", &http);
     line(out, "Dapr gRPC API", &format!("http://127.0.0.1:{:<6} (DAPR_GRPC_PORT)", ports.grpc));
-    metrics(out, ports);
+    metrics(out, sidecar);
 }
 
 fn many(out: &mut String, sidecars: &[Arc<Sidecar>]) {
@@ -104,14 +106,15 @@ fn many(out: &mut String, sidecars: &[Arc<Sidecar>]) {
         line(out, title, &format!("{id:<width$}  HTTP {}  gRPC {}", ports.http, ports.grpc));
     }
     if let Some(sidecar) = sidecars.first() {
-        metrics(out, sidecar.ports());
+        metrics(out, sidecar);
     }
 }
 
-fn metrics(out: &mut String, ports: &Ports) {
-    if let Some(port) = ports.metrics {
-        line(out, "Metrics", &format!("http://127.0.0.1:{port}/metrics"));
-    }
+fn metrics(out: &mut String, sidecar: &Sidecar) {
+    let Some(port) = sidecar.ports().metrics else { return };
+    let bound = sidecar.settings().ports.metrics_address;
+    let host = if bound.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { bound };
+    line(out, "Metrics", &format!("http://{}/metrics", SocketAddr::new(host, port)));
 }
 
 fn line(out: &mut String, title: &str, text: &str) {
