@@ -3,6 +3,7 @@
 
 mod actors;
 mod gateway;
+mod namespaces;
 mod sagas;
 mod spread;
 mod streams;
