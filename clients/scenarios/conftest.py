@@ -3,6 +3,7 @@
 import json
 import socket
 from collections.abc import Iterator
+from contextlib import suppress
 from uuid import uuid4
 
 import pytest
@@ -14,6 +15,15 @@ APPS = {
     for path in sorted(HERE.parent.glob("*/scenario_app/commands.json"))
     for name, command in json.loads(path.read_text()).items()
 }
+# Below the range from which the kernel gives the runtime its own ports.
+APP_PORTS = range(31_000, 32_000)
+
+
+def free_port() -> int:
+    for port in APP_PORTS:
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise RuntimeError("no port is free")
 
 
 @pytest.fixture(scope="session", params=list(APPS))
@@ -35,8 +45,7 @@ def shared_secured(app: App, tmp_path_factory: pytest.TempPathFactory) -> Iterat
         url = f"http://127.0.0.1:{proxy.getsockname()[1]}"
         env = {"HTTP_PROXY": url, "http_proxy": url, "NO_PROXY": "", "no_proxy": ""}
         env |= {"APP_API_TOKEN": APP_TOKEN, "DAPR_API_TOKEN": "token-of-the-runtime"}
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
+        port = free_port()
         with running(app, tmp_path_factory.mktemp("secured"), appPort=port, env=env) as shop:
             yield shop
 
