@@ -129,6 +129,9 @@ fn a_deleted_namespace_takes_its_own_payloads_along() -> Result<()> {
     };
     assert_eq!(payloads()?.len(), 2);
     assert!(store.refusal("namespace delete trial").contains("--delete-payloads"));
+    let mistaken =
+        format!("namespace delete trial --yes --delete-payloads {}", store.folder.path().display());
+    assert!(store.refusal(&mistaken).contains("has none"));
     store.command(&format!(
         "namespace delete trial --yes --delete-payloads {}",
         blobs.path().display()

@@ -192,15 +192,21 @@ fn put_back(client: &Client, location: &str, name: &str, data: Vec<u8>) -> io::R
     Ok(())
 }
 
-/// Deletes those of `payloads` that are at `location`, wherever they were uploaded to.
+/// Deletes those of `payloads` that are at `location`, wherever they were uploaded to. Returns their number.
 ///
 /// # Errors
 /// If the location cannot be reached. The deletion can be repeated then.
-pub fn delete(client: &Client, payloads: &Payloads, location: &str) -> io::Result<()> {
+pub fn delete(client: &Client, payloads: &Payloads, location: &str) -> io::Result<usize> {
     let store = open(client, location)?;
+    let mut deleted = 0;
     // A shorter name could be that of another program's file.
     for name in payloads.keys().filter(|it| it.len() == NAME_BYTES) {
-        if_found(client.wait(store.delete(&checked(name)?.into())))?;
+        let path = checked(name)?.into();
+        // S3 does not tell whether a deletion has found anything.
+        if if_found(client.wait(store.head(&path)))?.is_some() {
+            if_found(client.wait(store.delete(&path)))?;
+            deleted += 1;
+        }
     }
-    Ok(())
+    Ok(deleted)
 }

@@ -58,7 +58,13 @@ pub(super) async fn run(args: &DeleteArgs, store: &Space, context: &Context) -> 
     audit(store, "DeleteNamespace", context).await;
     // First, since only the namespace's rows know their names.
     for location in &args.delete_payloads {
-        delete_payloads(stored.clone(), location.clone(), context).await?;
+        let deleted = delete_payloads(stored.clone(), location.clone(), context).await?;
+        if deleted == 0 && !stored.is_empty() {
+            let what = format!("{location} has none of the namespace's payloads");
+            return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
+                .help("check the location; leave it out if its payloads are deleted already"));
+        }
+        output::note(&format!("payloads deleted from {location}: {deleted}"));
     }
     // A later namespace of this name may be another team's.
     let hosts = HostList::new(store.clone());
@@ -76,7 +82,7 @@ async fn delete_payloads(
     stored: Payloads,
     location: String,
     context: &Context,
-) -> Result<(), Failure> {
+) -> Result<usize, Failure> {
     let client = client(context);
     let deleted =
         tokio::task::spawn_blocking(move || payloads::delete(&client, &stored, &location)).await;
@@ -87,6 +93,6 @@ async fn delete_payloads(
             "the payloads of the namespace's claim checks cannot be deleted",
         )
         .why(error)
-        .help("repeat the command where it can reach them, with credentials as for a backup")
+        .help("check the location, and give credentials for a bucket as for a backup")
     })
 }
