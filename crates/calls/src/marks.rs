@@ -8,6 +8,8 @@ pub const GATEWAY: HeaderName = HeaderName::from_static("outrigger-gateway");
 pub const SUBJECT: HeaderName = HeaderName::from_static(outrigger_resilience::header::SUBJECT);
 /// The claims of the client's token or key, as JSON in base64url.
 pub const CLAIMS: HeaderName = HeaderName::from_static("outrigger-claims");
+/// The claim that names the cookie which external authorisation may renew.
+pub const SESSION_COOKIE_CLAIM: &str = "session_cookie";
 /// Calls with the same value go to the same instance. After a `~` it may name a [`SessionInstance`] in hexadecimal, which comes first.
 pub const SESSION: HeaderName = HeaderName::from_static("outrigger-session");
 /// The version that must take the call, if the app has had a rollout.

@@ -152,3 +152,25 @@ fn a_browser_logs_in_through_oauth2_proxy() -> Result<()> {
     assert!(!page.contains("forged"), "{page}");
     Ok(())
 }
+
+#[test]
+fn a_retry_may_renew_its_session_cookie_and_no_other() -> Result<()> {
+    let service = App::start(|_| Reply::status(200).with("x-auth-request-user", "ada"))?;
+    let app = App::start(echo)?;
+    let sidecar = Start::sidecar("shop").app_port(app.port).switch("--idempotency-keys").ready()?;
+    let policy = format!(
+        "{{externalAuth: {{url: 'http://127.0.0.1:{}/', sessionCookie: sid}}}}",
+        service.port
+    );
+    let port = ports::free();
+    let _gateway = Start::gateway(port, &guarded("pay", &policy)).data(&sidecar.data).ready()?;
+    let pay = |cookie| {
+        let headers = [("idempotency-key", "k"), ("cookie", cookie)];
+        http::send(port, "POST", "/pay", &headers, b"{}").map(|it| it.status)
+    };
+    eventually("the payment", || pay("sid=old; account=1").ok().filter(|it| *it == 200));
+    assert_eq!(pay("sid=new; account=1")?, 200);
+    assert_eq!(pay("sid=old; account=2")?, 422);
+    assert_eq!(app.bodies("/pay").len(), 1);
+    Ok(())
+}

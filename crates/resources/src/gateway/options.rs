@@ -114,6 +114,8 @@ pub struct ExternalAuth {
     pub response_headers: Vec<String>,
     /// Where a browser is sent after a 401. `{url}` stands for the page that it has asked for.
     pub sign_in: Option<String>,
+    /// The name of the cookie that it may renew.
+    pub session_cookie: Option<String>,
 }
 
 /// Compression of responses.

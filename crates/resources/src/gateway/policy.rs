@@ -147,6 +147,7 @@ impl PolicyOptions {
                 .to_owned(),
             response_headers: it.texts(report, "responseHeaders").unwrap_or_default(),
             sign_in: it.string(report, "signIn"),
+            session_cookie: it.string(report, "sessionCookie"),
         });
         options.compression = section(report, spec, "compression", |report, it| Compression {
             min_bytes: size(report, it, "minSize").unwrap_or(COMPRESSED_FROM),

@@ -31,10 +31,21 @@ const VOLATILE_COOKIES: [&str; 11] = [
 /// The claims in which issuers name the organisation that a subject acts for.
 const TENANT_CLAIMS: [&str; 4] = ["tid", "org_id", "tenant", "tenant_id"];
 
+/// The session cookie of oauth2-proxy, which applies unless the gateway's policy names another.
+const DEFAULT_SESSION_COOKIE: &str = "_oauth2_proxy";
+
+/// Who has been verified, which stays the same when a credential is renewed.
+enum Login {
+    /// The issuer, subject and tenant of a token.
+    Token(String),
+    /// The user whom the gateway's external authorisation has recognised by the cookie of this name.
+    Session { user: String, cookie: String },
+}
+
 /// The credentials of a call.
 pub(super) struct Owner {
     pub(super) hash: Bytes,
-    /// The same with the user in place of the cookies, if external authorisation has named one. That service may renew the cookies.
+    /// The same with the user in place of the session cookie, if external authorisation has named one.
     /// It is stored beside `hash`, which is all that runtimes of earlier releases compare.
     pub(super) session_hash: Option<Bytes>,
     /// Whether the call is from a client of the gateway that only the app can identify.
@@ -53,9 +64,9 @@ impl Owner {
             hash: if is_vouched_for {
                 digest([])
             } else {
-                hash_of_credentials(head, verified_login(head))
+                hash_of_credentials(head, verified_login(head).map(Login::Token).as_ref())
             },
-            session_hash: session_user(head).map(|user| hash_of_credentials(head, Some(user))),
+            session_hash: session(head).map(|login| hash_of_credentials(head, Some(&login))),
             is_unverified_client: is_client && !has(marks::SUBJECT.as_str()),
         }
     }
@@ -72,22 +83,29 @@ impl Owner {
     }
 }
 
-fn hash_of_credentials(head: &Parts, login: Option<String>) -> Bytes {
+fn hash_of_credentials(head: &Parts, login: Option<&Login>) -> Bytes {
     let added = head.extensions.get::<AddedToken>().map(|token| &token.header);
     let mut parts = Vec::new();
     for name in credentials::names(&head.headers) {
         if added == Some(name) || name.as_str().starts_with("dapr-") {
             continue;
         }
-        let values = match &login {
-            Some(login) if name == header::AUTHORIZATION => vec![login.as_bytes()],
+        let values = match login {
+            Some(Login::Token(login)) if name == header::AUTHORIZATION => vec![login.as_bytes()],
             Some(_)
                 if name == header::COOKIE && head.headers.contains_key(header::AUTHORIZATION) =>
             {
                 Vec::new()
             }
             // The token has come in a cookie.
-            Some(login) if name == header::COOKIE => vec![login.as_bytes()],
+            Some(Login::Token(login)) if name == header::COOKIE => vec![login.as_bytes()],
+            // Another cookie may select among the user's accounts, so those still count.
+            Some(Login::Session { user, cookie }) if name == header::COOKIE => {
+                let mut values = lasting_cookies(&head.headers);
+                values.retain(|given| !is_part_of(given, cookie));
+                values.push(user.as_bytes());
+                values
+            }
             _ if name == header::COOKIE => lasting_cookies(&head.headers),
             _ => head.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect(),
         };
@@ -108,16 +126,28 @@ fn verified_login(head: &Parts) -> Option<String> {
     login(&gateway_claims(head)?)
 }
 
-/// The user whom the gateway's external authorisation has recognised by a cookie.
-fn session_user(head: &Parts) -> Option<String> {
+fn session(head: &Parts) -> Option<Login> {
     // The service may have checked a password that many share, while the app tells its users apart by their cookies.
     if head.headers.contains_key(header::AUTHORIZATION) {
         return None;
     }
-    // Tokens, API keys and certificates all have further claims.
     let claims = gateway_claims(head)?;
-    let user = claims["sub"].as_str()?;
-    (claims.as_object()?.len() == 1 && !user.is_empty()).then(|| user.to_owned())
+    // Tokens, API keys and certificates all have further claims.
+    let is_session =
+        claims.as_object()?.keys().all(|name| name == "sub" || name == marks::SESSION_COOKIE_CLAIM);
+    let user = claims["sub"].as_str().filter(|user| is_session && !user.is_empty())?;
+    let cookie = claims[marks::SESSION_COOKIE_CLAIM].as_str().unwrap_or(DEFAULT_SESSION_COOKIE);
+    Some(Login::Session { user: user.to_owned(), cookie: cookie.to_owned() })
+}
+
+/// Whether `cookie` has this `name`, or is a numbered part of it. Large sessions are split into `NAME_0`, `NAME_1`, or `NAME.0`.
+fn is_part_of(cookie: &[u8], name: &str) -> bool {
+    let given = cookie.split(|byte| *byte == b'=').next().unwrap_or_default();
+    match given.strip_prefix(name.as_bytes()) {
+        Some([]) => true,
+        Some([b'_' | b'.', number @ ..]) => number.iter().all(u8::is_ascii_digit),
+        _ => false,
+    }
 }
 
 fn gateway_claims(head: &Parts) -> Option<Value> {
@@ -165,13 +195,19 @@ mod tests {
         let renews = |claims: [&str; 2], more: [(&str, &str); 2]| {
             let claims = claims.map(|it| URL_SAFE_NO_PAD.encode(it));
             is_replayed(
-                &[("outrigger-claims", &claims[0]), ("cookie", "sid=old"), more[0]],
-                &[("outrigger-claims", &claims[1]), ("cookie", "sid=new"), more[1]],
+                &[("outrigger-claims", &claims[0]), ("cookie", "_oauth2_proxy=old"), more[0]],
+                &[
+                    ("outrigger-claims", &claims[1]),
+                    ("cookie", "_oauth2_proxy_0=new; _oauth2_proxy_1=rest"),
+                    more[1],
+                ],
             )
         };
         let ann = r#"{"sub": "ann"}"#;
         assert!(renews([ann; 2], [CLIENT; 2]));
         assert!(!renews([ann, r#"{"sub": "bob"}"#], [CLIENT; 2]));
+        assert!(renews([ann; 2], [("cookie", "account=1"); 2]));
+        assert!(!renews([ann; 2], [("cookie", "account=1"), ("cookie", "account=2")]));
         assert!(!renews([ann; 2], [("x-tenant", "1"), ("x-tenant", "2")]));
         assert!(!renews([ann; 2], [("authorization", "shared"); 2]));
         for claims in ["{}", r#"{"sub": ""}"#, r#"{"sub": "acme", "key": "acme"}"#] {

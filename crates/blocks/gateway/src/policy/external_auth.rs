@@ -12,7 +12,7 @@ use crate::{
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header, request::Parts,
 };
-use outrigger_calls::{ServiceUrl, body, remove_headers, strip_hop_by_hop};
+use outrigger_calls::{ServiceUrl, body, marks, remove_headers, strip_hop_by_hop};
 use outrigger_resources::gateway as spec;
 use outrigger_server::{Host, http::Reply, names};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -30,6 +30,7 @@ pub(super) struct ExternalAuth {
     /// The headers of its response that the backend gets, with `subject`.
     passed: Vec<HeaderName>,
     sign_in: Option<String>,
+    session_cookie: Option<String>,
     pub(super) outage: Outage,
 }
 
@@ -50,6 +51,7 @@ impl ExternalAuth {
             subject: header_name(&spec.subject_header)?,
             passed,
             sign_in: spec.sign_in.clone(),
+            session_cookie: spec.session_cookie.clone(),
             outage: Outage::default(),
         })
     }
@@ -90,9 +92,12 @@ impl ExternalAuth {
         visitor.cookies.extend(answer.get_all(header::SET_COOKIE).iter().cloned());
         if visitor.login.is_none() {
             // Even a nameless identity keeps the response out of shared caches.
-            let claims = answer
+            let mut claims = answer
                 .get(&self.subject)
                 .map_or(json!({}), |it| json!({"sub": String::from_utf8_lossy(it.as_bytes())}));
+            if let Some(name) = &self.session_cookie {
+                claims[marks::SESSION_COOKIE_CLAIM] = json!(name);
+            }
             visitor.login = Some(Arc::new(Identity::of(claims)));
         }
         Ok(ControlFlow::Continue(()))
