@@ -4,7 +4,10 @@
 //! so an event that is delivered again during an upgrade starts nothing. The instance has its stream as a tag. An event of another
 //! stream that finds the usual id taken gets one that includes its stream.
 
-use super::topics::{Started, find, start};
+use super::{
+    duties::TriggerNames,
+    topics::{Started, find, start},
+};
 use crate::engine::short_hash;
 use outrigger_kernel::Wall;
 use outrigger_resources::json::Json;
@@ -23,26 +26,29 @@ pub(super) struct StreamEvent {
 }
 
 impl StreamEvent {
-    /// Starts its instance of the saga or workflow `name`, unless it has one.
+    /// Starts its instance, unless it has one.
     pub(super) async fn start(
         &self,
         host: &Host,
         trace: &Trace,
-        (name, usual_id): (&str, String),
+        (names, usual_id): (&TriggerNames, String),
         input: &Json,
         mut tags: BTreeMap<String, String>,
     ) -> Result<(), Fault> {
-        let own_id =
-            format!("{name}-{}", short_hash([usual_id.as_bytes(), self.stream.as_bytes()]));
+        let own_id = format!(
+            "{}-{}",
+            names.original,
+            short_hash([usual_id.as_bytes(), self.stream.as_bytes()])
+        );
         // This comes first, because a purge may have freed the usual id since.
         if find(host, &own_id).await?.is_some() {
             return Ok(());
         }
         tags.insert(STREAM_TAG.to_owned(), self.stream.clone());
-        match start(host, trace, (name, usual_id), input, tags.clone()).await? {
+        match start(host, trace, (names, usual_id), input, tags.clone()).await? {
             Started::Now => Ok(()),
             Started::Before(Some(found)) if self.has_started(&found, input) => Ok(()),
-            Started::Before(_) => start(host, trace, (name, own_id), input, tags).await.map(drop),
+            Started::Before(_) => start(host, trace, (names, own_id), input, tags).await.map(drop),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Reads a topic for the runtime itself: its events start instances, or are replies to the events of sagas.
 
 use super::{
-    duties::{Duties, Duty, Stages},
+    duties::{Duties, Duty, Stages, TriggerNames},
     stream_events::StreamEvent,
 };
 use crate::{EXTENSION, engine::short_hash};
@@ -45,9 +45,9 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
             None => (topic, "saga-replies".to_owned(), None),
             Some(namespace) => (topic, format!("{namespace}--saga-replies"), None),
         },
-        Duty::Trigger { name, suffix, trigger, .. } => {
+        Duty::Trigger { names, trigger, .. } => {
             let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
-            (topic, format!("{name}{suffix}"), dead_letter_topic.clone())
+            (topic, format!("{}{}", names.original, names.suffix), dead_letter_topic.clone())
         }
     };
     let Some(mut reloads) = Duties::of(host).map(|it| it.versions.subscribe()) else { return };
@@ -172,8 +172,8 @@ impl Consumer for Reader {
             match &self.duty {
                 _ if self.stop.is_cancelled() => Verdict::Release,
                 Duty::Replies(_) => self.reply(&event).await,
-                Duty::Trigger { name, suffix, trigger, .. } => {
-                    self.start((name, suffix), trigger, event, delivery.published_at).await
+                Duty::Trigger { names, trigger, .. } => {
+                    self.start(names, trigger, event, delivery.published_at).await
                 }
             }
         })))
@@ -219,7 +219,7 @@ impl Reader {
 
     async fn start(
         &self,
-        (name, suffix): (&str, &str),
+        names: &TriggerNames,
         trigger: &Trigger,
         event: Json,
         published_at: Wall,
@@ -249,9 +249,10 @@ impl Reader {
         } else {
             None
         };
-        let parts = [identity.topic, identity.source, identity.id, suffix.to_owned()];
-        let default_id =
-            || Ok(format!("{name}-{}", short_hash(parts.each_ref().map(String::as_bytes))));
+        let parts = [identity.topic, identity.source, identity.id, names.suffix.clone()];
+        let default_id = || {
+            Ok(format!("{}-{}", names.original, short_hash(parts.each_ref().map(String::as_bytes))))
+        };
         let id = id.as_ref().map_or_else(default_id, |id| id.text(&scope));
         let input =
             input.as_ref().map_or_else(|| Ok(event["data"].clone()), |input| input.value(&scope));
@@ -270,8 +271,8 @@ impl Reader {
         );
         let tags = tags_of(&event);
         let started = match of_stream {
-            Some(event) => Box::pin(event.start(host, &trace, (name, id), &input, tags)).await,
-            None => start(host, &trace, (name, id), &input, tags).await.map(drop),
+            Some(event) => Box::pin(event.start(host, &trace, (names, id), &input, tags)).await,
+            None => start(host, &trace, (names, id), &input, tags).await.map(drop),
         };
         match started {
             Ok(()) => Verdict::Ack,
@@ -307,13 +308,13 @@ pub(super) enum Started {
 pub(super) async fn start(
     host: &Host,
     trace: &Trace,
-    (name, id): (&str, String),
+    (names, id): (&TriggerNames, String),
     input: &Json,
     tags: BTreeMap<String, String>,
 ) -> Result<Started, Fault> {
     let start = Start {
         id: id.clone(),
-        name: name.to_owned(),
+        name: names.current.clone(),
         input: (!input.is_null()).then(|| input.to_string()),
         tags,
         is_unique: true,
@@ -323,7 +324,7 @@ pub(super) async fn start(
     match api::start_once((host, trace), &workflows, None, start).await {
         Ok(_) => Ok(Started::Now),
         Err(fault) if fault.http() == http::StatusCode::CONFLICT => match find(host, &id).await? {
-            Some(Found { instance, .. }) if instance.name != name => {
+            Some(Found { instance, .. }) if !names.include(&instance.name) => {
                 Err(malformed(&format!("the id {id} belongs to an instance of {}", instance.name)))
             }
             earlier => Ok(Started::Before(earlier.map(Box::new))),
