@@ -124,6 +124,50 @@ fn a_host_is_evicted_when_it_is_revoked_or_its_root_is_retired() -> Result<()> {
 }
 
 #[test]
+fn a_host_without_a_name_can_be_revoked() -> Result<()> {
+    let north = Host::new("unnamed-n")?;
+    let south = Folder::new("unnamed-s")?;
+    let either = app("either")?;
+    let mut lends = lender(&north, &either)?;
+    let start = |token: &str| user(south.path(), &north, &either).flag("--join-token", token);
+    let uses = start(&north.ca_output(&["token", "--store", "-o", "name"])?).ready()?;
+    set(&uses, "k", &json!(1))?;
+    north.output("host", &["revoke", "--unnamed"])?;
+    is_evicted(&uses, "ERR_IDENTITY_HOST_REVOKED");
+    drop(uses);
+
+    // The store's own certificate has no host name either, and must stay usable.
+    lends.stop()?;
+    let _lends = lender(&north, &either)?;
+    let named = north.ca_output(&["token", "--store", "--host", "south", "-o", "name"])?;
+    set(&start(&named).ready()?, "k", &json!(2))
+}
+
+#[test]
+fn a_host_that_knows_both_ports_follows_a_takeover() -> Result<()> {
+    let north = Host::new("heir-n")?;
+    let south = Host::new("heir-s")?;
+    let either = app("either")?;
+    let mut first = lender(&north, &either)?;
+    let second_port = south.port.to_string();
+    let second = Start::sidecar("heir").data(north.data.path()).switch("--enable-mtls");
+    let _second = second.flag("--dapr-internal-grpc-port", &second_port).ready()?;
+    let token = north.ca_output(&["token", "--store", "--host", "south", "-o", "name"])?;
+    let store = format!("outrigger://127.0.0.1:{},127.0.0.1:{second_port}", north.port);
+    let start = Start::sidecar("south").resource("components.yaml", COMPONENTS);
+    let uses = start
+        .data(south.data.path())
+        .flag("--store", &store)
+        .flag("--join-token", &token)
+        .ready()?;
+    set(&uses, "before", &json!(1))?;
+    first.kill()?;
+    set(&uses, "after", &json!(2))?;
+    ensure!(uses.get("/v1.0/state/statestore/before")?.text() == "1");
+    Ok(())
+}
+
+#[test]
 fn calls_leave_the_instance_on_the_host_of_the_store_when_that_is_gone() -> Result<()> {
     let (north, apps) = (Host::new("gone-n")?, [app("there")?, app("elsewhere")?, app("south")?]);
     let mut lender = lender(&north, &apps[0])?;

@@ -3,6 +3,8 @@
 //! A credential is the subject of a certificate, whether a cluster's secret or an authority has signed it. So the holder can
 //! change neither its name nor its expiry, and every renewed certificate stands for the same credential. It is valid only while
 //! the list has it unrevoked: one that the list has lost, as after a restore, could not be revoked, and is refused.
+//!
+//! A host that has joined without a name has no credential. Such hosts cannot be told apart, so one entry revokes them all.
 
 use crate::{
     AuthorityError, Refused,
@@ -26,6 +28,10 @@ const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// The maximum number of credentials in the list.
 const CREDENTIALS_MAX: usize = 10_000;
+/// The name of the entry that revokes the hosts without a name. No host can have it.
+const UNNAMED: &str = "(unnamed)";
+/// The expiry of that entry, in the year 2200: the access that it revokes has no end.
+const UNNAMED_EXPIRES: Wall = Wall(7_258_118_400_000);
 
 /// The right of one host to use a store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +68,20 @@ impl HostCredential {
     #[must_use]
     pub fn bound_name(host: &str, namespace: &str) -> String {
         format!("{host}{BOUND_TO}{namespace}")
+    }
+
+    /// Stands for all hosts without a name. The list has it only once it is revoked.
+    pub(crate) fn unnamed() -> Self {
+        Self { name: UNNAMED.to_owned(), id: 0, expires: UNNAMED_EXPIRES }
+    }
+
+    /// Checks that hosts without a name are admitted, as `tx` reads the list.
+    pub(crate) async fn check_unnamed(tx: &Tx) -> Result<(), TransactError<AuthorityError>> {
+        let unnamed = Self::unnamed();
+        if tx.get(&HOSTS, &unnamed.key()).await?.is_some() {
+            return Err(TransactError::Refused(Refused::HostRevoked(unnamed.name).into()));
+        }
+        Ok(())
     }
 
     fn table(&self) -> Table<(String, u64), HostRow> {
@@ -176,10 +196,27 @@ impl HostList {
                 && id.is_none_or(|id| id == credential.id)
         });
         for entry in &mut entries {
-            entry.revoked.get_or_insert(Wall(self.space.world().wall().0.max(1)));
+            entry.revoked.get_or_insert(self.revocation_time());
         }
         self.write(&entries).await?;
         Ok(entries)
+    }
+
+    /// Revokes the access of all hosts that have joined without a name, and admits no more of them. Returns the entry that says so.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn revoke_unnamed(&self) -> Result<HostEntry, AuthorityError> {
+        let now = self.revocation_time();
+        let entry =
+            HostEntry { credential: HostCredential::unnamed(), issued: now, revoked: Some(now) };
+        self.write(std::slice::from_ref(&entry)).await?;
+        Ok(entry)
+    }
+
+    /// The current time, but never 0, which in a row means "not revoked".
+    fn revocation_time(&self) -> Wall {
+        Wall(self.space.world().wall().0.max(1))
     }
 
     /// Checks `credential` against the latest list.

@@ -5,11 +5,12 @@
 //! lacks may have been issued a moment ago: it is admitted while the store is asked, and refused if the store lacks it too.
 
 use crate::{
-    AuthorityError, HostCredential, HostList, Refused, Workload,
+    AuthorityError, HostCredential, HostList, Refused, STORE, Workload,
     authority::{
         Roots,
         tables::{ROOTS, all_hosts},
     },
+    peer,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{KeyRange, Level, Space, Tx};
@@ -88,7 +89,7 @@ impl Revocations {
         }
     }
 
-    /// Checks a peer that has authenticated with `chain`. One without a [`HostCredential`] passes.
+    /// Checks a peer that has authenticated with `chain`. One that has the secret of a cluster passes.
     ///
     /// # Errors
     /// When its credential has expired, or is known to be revoked.
@@ -173,10 +174,17 @@ impl Revocations {
     fn is_listed(&self, credential: &HostCredential) -> Result<bool, Refused> {
         credential.check_expiry(self.list.space.world().wall())?;
         let known = self.known.borrow();
-        known.refused.get(credential).cloned().map_or(Ok(known.listed.contains(credential)), Err)
+        // Hosts without a name need no entry.
+        let is_listed =
+            known.listed.contains(credential) || *credential == HostCredential::unnamed();
+        known.refused.get(credential).cloned().map_or(Ok(is_listed), Err)
     }
 }
 
 fn credential_of(chain: &[CertificateDer<'_>]) -> Option<HostCredential> {
-    HostCredential::of(chain.first()?)
+    HostCredential::of(chain.first()?).or_else(|| {
+        // A certificate made from the secret of a cluster has no identity.
+        let (identity, _) = peer(Some(chain)).ok()??;
+        identity.is_app(STORE.0, STORE.1).then(HostCredential::unnamed)
+    })
 }

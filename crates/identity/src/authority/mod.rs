@@ -236,6 +236,9 @@ impl Authority {
         let (key, row, token) = (token_key(token.secret()), &row, token);
         let delete_at = Some(expires.plus(TOKEN_RETENTION));
         let body = async |tx: Tx| {
+            if row.host.is_empty() && is_store(namespace, app_id) {
+                HostCredential::check_unnamed(&tx).await?;
+            }
             tx.put(&TOKENS, &key, row, delete_at);
             Ok(())
         };
@@ -322,6 +325,11 @@ impl Authority {
             };
             if let Some(host) = &host {
                 host.check(&tx, now).await?;
+            } else if !matches!(proof, Proof::Local)
+                && is_store(&request.namespace, &request.app_id)
+            {
+                // The store's own certificate has no credential either, but is issued locally.
+                HostCredential::check_unnamed(&tx).await?;
             }
             let response = self.signed(&tx, &roots, (request, host.as_ref()), now, ttl);
             response.map_err(TransactError::Refused)
@@ -535,4 +543,9 @@ fn consume_token(
         });
     }
     Ok(TokenRow { used_ms: now.0.max(1), used_for, ..row })
+}
+
+/// Whether this is the identity with which other hosts use the store.
+fn is_store(namespace: &str, app_id: &str) -> bool {
+    (namespace_or_default(namespace), app_id) == STORE
 }

@@ -133,3 +133,29 @@ async fn a_host_of_the_store_learns_of_a_retired_root_without_renewing() {
     fixture.authority.retire(&first).await.unwrap();
     assert_eq!(fixture.soon(open).await, Some("ERR_IDENTITY_UNTRUSTED"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn hosts_without_a_name_are_revoked_together() {
+    let fixture = Fixture::new("public").await;
+    let revocations = Revocations::new(fixture.space.clone());
+    drop(fixture.world.spawn("follow", Box::pin(revocations.clone().follow())));
+    let token = async || fixture.authority.token(STORE.0, STORE.1).await;
+    let unnamed = fixture.join(token().await.unwrap().secret(), STORE.0, STORE.1).await.unwrap();
+    let unused = token().await.unwrap();
+    let named = fixture.host("south", HOUR).await;
+    let mut open = pin!(revocations.refused(&unnamed.chain, None));
+    assert_eq!(fixture.soon(&mut open).await, None);
+
+    fixture.list().revoke_unnamed().await.unwrap();
+    let revoked = "ERR_IDENTITY_HOST_REVOKED";
+    assert_eq!(fixture.soon(open).await, Some(revoked));
+    assert_eq!(fixture.renew(&unnamed).await.unwrap_err(), revoked);
+    assert_eq!(fixture.join(unused.secret(), STORE.0, STORE.1).await.unwrap_err(), revoked);
+    assert_eq!(code(&token().await.map(drop).unwrap_err()), revoked);
+
+    assert_eq!(fixture.soon(revocations.refused(&named.chain, None)).await, None);
+    fixture.renew(&named).await.unwrap();
+    fixture.authority.issue(STORE.0, STORE.1).await.unwrap();
+    let of_app = fixture.authority.token("default", "shop").await.unwrap();
+    fixture.join(of_app.secret(), "default", "shop").await.unwrap();
+}

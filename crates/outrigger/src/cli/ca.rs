@@ -379,7 +379,7 @@ async fn token(authority: &Authority, store: &Space, args: &TokenArgs) -> Outcom
     let (token, named) = made.map_err(source_failed)?;
     if args.store && named.is_none() {
         output::note(
-            "warning: the access that this token gives never expires and cannot be revoked; add --host NAME",
+            "warning: the access that this token gives never expires, and cannot be revoked for this host alone; add --host NAME",
         );
     }
     // Only the token goes to stdout, so that it can be piped; the usage hint goes to stderr.

@@ -32,7 +32,11 @@ enum HostCommand {
     /// Revoke the tokens of a host, and close its connections.
     Revoke {
         /// The name of the host.
-        name: String,
+        #[arg(required_unless_present = "unnamed")]
+        name: Option<String>,
+        /// Revoke all tokens that `outrigger ca token --store` made without --host, and require --host from now on.
+        #[arg(long, conflicts_with_all = ["name", "id"])]
+        unnamed: bool,
         /// Only the token with this id, as after replacing it.
         #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
         id: Option<u64>,
@@ -85,13 +89,14 @@ pub(super) async fn run(HostArgs { subcommand }: HostArgs, context: Context) -> 
     let action = matches!(subcommand, HostCommand::Revoke { .. }).then_some("RevokeHost");
     let entries = with_list(&common.data, &context, action, async |list| match &subcommand {
         HostCommand::List(_) => list.all().await,
-        HostCommand::Revoke { name, id, .. } => list.revoke(name, *id).await,
+        HostCommand::Revoke { name: Some(name), id, .. } => list.revoke(name, *id).await,
+        HostCommand::Revoke { name: None, .. } => list.revoke_unnamed().await.map(|it| vec![it]),
     });
     let entries = entries.await?;
-    if let (HostCommand::Revoke { name, .. }, []) = (&subcommand, &entries[..]) {
+    if let (HostCommand::Revoke { name: Some(name), .. }, []) = (&subcommand, &entries[..]) {
         let what = format!("the host {name:?} has no such token");
         return Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(
-            "`outrigger host list` shows them; only tokens made with --host can be revoked",
+            "`outrigger host list` shows them; --unnamed revokes those that `outrigger ca token --store` made without --host",
         ));
     }
     let rows: Vec<_> = entries.iter().map(|entry| row(entry, context.world.wall())).collect();
