@@ -30,6 +30,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 const WATCHED_EVERY: Duration = Duration::from_secs(2);
 /// How long after its start a runtime reports peers that are not connected, and the lag from which it reports those that are.
 const PATIENCE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(60));
+/// How long two sites with one name are reported. They are found again each time that they have reconnected.
+const SHARED_NAME_REPORTED: Duration = Duration::from_secs(60);
 
 /// The block of replicated state stores.
 #[derive(Debug)]
@@ -248,7 +250,21 @@ impl Shared {
                 .cause("components of one name are one store, in all apps and namespaces that share Outrigger's store")
                 .next("give them the same site and peers, or another name")
         });
-        problems.chain(clock).chain(disagreement).collect()
+        problems.chain(clock).chain(disagreement).chain(self.shared_name(&app)).collect()
+    }
+
+    fn shared_name(&self, app: &str) -> Option<ListedProblem> {
+        let (name, found_at) =
+            self.site.shared_name.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        if self.site.world().mono().since(found_at) > SHARED_NAME_REPORTED {
+            return None;
+        }
+        let what = format!("two running sites of {} are called {name}", self.site.settings.store);
+        Some(
+            ListedProblem::new(Severity::Error, "site-name-shared", app, what)
+                .cause("they interrupt each other's links, and both take writes if that is the name of the writer")
+                .next("stop or rename one"),
+        )
     }
 }
 

@@ -7,12 +7,12 @@ use crate::{
         STAGED, STATE, State, VERSIONS,
     },
 };
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_keyspace::{Record, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_state::{ApplyError, Encryption, GetError, Refusal};
 use std::{
     collections::BTreeSet,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -47,6 +47,8 @@ pub struct Site {
     pub(crate) name: (String,),
     /// The entry `encryptedOnly`, or `false` once its absence has been logged.
     pub(crate) is_encrypted_only: OnceLock<bool>,
+    /// The name under which two sites were last found running, and when.
+    pub(crate) shared_name: Mutex<Option<(String, Mono)>>,
 }
 
 /// Why an operation of a site has failed.
@@ -165,6 +167,7 @@ impl Site {
     pub fn new(space: Space, settings: SiteSettings) -> Arc<Self> {
         Arc::new(Self {
             is_encrypted_only: OnceLock::new(),
+            shared_name: Mutex::default(),
             space,
             name: (settings.store.clone(),),
             settings,
