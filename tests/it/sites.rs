@@ -148,6 +148,9 @@ fn two_sites_with_one_name_are_reported() -> Result<()> {
     wait::within(wait::SOON * 4, "the error", || {
         eu.log().contains("two running sites are called us").then_some(())
     });
+    eventually("the problem", || {
+        eu.get("/v1.0-alpha1/problems").ok()?.text().contains("site-name-shared").then_some(())
+    });
     Ok(())
 }
 
@@ -375,6 +378,18 @@ fn a_site_whose_files_are_put_back_says_so_and_a_restored_writer_waits_for_a_pee
     let mut eu = pair.eu(&settings).data(copy.as_ref()).ready()?;
     wait::within(wait::SOON * 3, "the cause", || {
         eu.get("/v1.0-alpha1/sites/carts").ok()?.text().contains("has lost writes").then_some(())
+    });
+    assert_eq!(save(&eu, "k", json!(3))?.code(), "ERR_SITE_ROLLED_BACK");
+    eu.stop()?;
+    us.stop()?;
+
+    // It remembers that, until the peer no longer has the lost writes.
+    let mut eu = pair.eu(&settings).data(copy.as_ref()).ready()?;
+    assert_eq!(save(&eu, "k", json!(3))?.code(), "ERR_SITE_ROLLED_BACK");
+    let empty = Folder::new("empty")?;
+    let mut us = pair.us(&settings).data(empty.path()).ready()?;
+    wait::within(wait::SOON * 3, "a write beside an empty peer", || {
+        save(&eu, "k", json!(3)).ok().filter(|it| it.status == 204)
     });
     eu.stop()?;
     us.stop()?;

@@ -190,7 +190,7 @@ impl Site {
                 own.site
             )
         } else if peer.vector.get(view.id) > view.vector.get(view.id) {
-            return Err(self.note_rolled_back(name).await);
+            return Err(self.note_rolled_back(name, view.id).await);
         } else {
             if peer.rules != self.rules() {
                 tracing::warn!(store = own.store, peer = name, here = self.rules(), there = %format!("{:.200}", peer.rules), "two sites have different settings");
@@ -218,10 +218,33 @@ impl Site {
     }
 
     /// This site is the one to reset, so its own status must say so, whichever end of the link it is.
-    pub(crate) async fn note_rolled_back(&self, peer: &str) -> SiteError {
+    pub(crate) async fn note_rolled_back(&self, peer: &str, id: u64) -> SiteError {
+        let noting = self.run(|tx, mut view| async move {
+            view.expect(id)?;
+            if view.state.lost_writes.insert(peer.to_owned(), id) != Some(id) {
+                self.store(&tx, &view.state).await?;
+                tx.making_room();
+            }
+            Ok(())
+        });
+        if let Err(error) = Box::pin(noting).await {
+            return error;
+        }
         let error = rolled_back(&self.settings.site);
         self.note_failure(peer, &error.to_string()).await;
         error
+    }
+
+    /// Notes that `peer` has no writes that this site has lost. It may have had some until it was reset.
+    pub(crate) async fn note_in_step(&self, peer: &str) -> Result<(), SiteError> {
+        self.run(|tx, mut view| async move {
+            if view.state.lost_writes.remove(peer).is_some() {
+                self.store(&tx, &view.state).await?;
+                tx.making_room();
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Uses a connection that this site has made to `peer`, to follow it or else to serve it. Returns why that has ended.

@@ -116,8 +116,9 @@ impl Site {
         let (world, mut changes) = (self.world(), self.space.watch(LOG.range(&self.name)));
         let Body::Has(mut has) = link.receive().await? else { return Err(unexpected()) };
         let Some(mut position) = self.start(id, has.position).await? else {
-            return Err(self.note_rolled_back(&peer.site).await);
+            return Err(self.note_rolled_back(&peer.site, id).await);
         };
+        Box::pin(self.note_in_step(&peer.site)).await?;
         let (mut noted, mut sent) = (None::<(Mono, Floor)>, None::<Mono>);
         let (mut received, mut is_fresh, mut bytes_max) = (None, true, FIRST_BYTES);
         loop {

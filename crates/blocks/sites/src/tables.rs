@@ -68,6 +68,9 @@ pub(crate) struct State {
     /// Whether it had no writes when it first met a peer that had some.
     #[prost(bool, tag = "8")]
     pub(crate) began_empty: bool,
+    /// The peers that have writes which this site has lost, each with the id under which it has made them.
+    #[prost(btree_map = "string, fixed64", tag = "9")]
+    pub(crate) lost_writes: BTreeMap<String, u64>,
 }
 
 /// A copy of another site that is under way.

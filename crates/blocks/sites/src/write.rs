@@ -3,6 +3,7 @@
 use crate::{
     Row, Site, SiteError, Vector,
     api::codes,
+    link::rolled_back,
     rows::{etag, subtotal},
     site::{Step, View, abort},
     tables::{Content, Entry, LAST_WRITE, LOG, Nothing, Origin, Replacement, Stored, VERSIONS},
@@ -95,6 +96,11 @@ impl Site {
 
     /// Adds edits to a transaction, as one entry of the log.
     pub(crate) async fn edit(&self, tx: &Tx, view: &View, edits: &[Edit]) -> Step<()> {
+        // The write could get the dot of a lost one, and the reset that the site needs would delete it.
+        if self.settings.peers.iter().any(|it| view.state.lost_writes.get(it) == Some(&view.id)) {
+            let why = rolled_back(&self.settings.site).to_string();
+            return abort(SiteError::Refused(Refusal(&codes::ROLLED_BACK, why)));
+        }
         let origins = view.origins();
         let rows = self
             .rows(tx, &VERSIONS, edits.iter().map(|it| it.row.clone()).collect(), &origins)

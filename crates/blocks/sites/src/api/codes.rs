@@ -9,6 +9,8 @@ outrigger_server::catalogue! {
         "Send the header as a response of this store had it.";
     PASSIVE = "ERR_SITE_PASSIVE", "", 421, FailedPrecondition,
         "Write at the site that the message names, or run outrigger site promote here.";
+    ROLLED_BACK = "ERR_SITE_ROLLED_BACK", "", 421, FailedPrecondition,
+        "Write at another site, and run outrigger site reset at this one.";
     SIBLINGS = "ERR_SITE_SIBLINGS", "", 409, FailedPrecondition,
         "Read the siblings, and save their merged value with their etag.";
     NO_HAND_OVER = "ERR_SITE_NO_HAND_OVER", "", 504, DeadlineExceeded,
