@@ -163,5 +163,10 @@ fn access_that_escapes_a_revocation_is_warned_of() -> Result<()> {
     notes("data", &["host", "revoke", "south"])?;
     let restored = notes("restored", &["restore", &path("backup")])?;
     ensure!(restored.contains("revoked after the backup: south;"), "{restored}");
+
+    ensure!(!notes("closed", &["restore", &path("backup"), "--revoke-hosts"])?.contains("warning"));
+    let listed = json_output(&["host", "list", "--data-dir", &path("closed")])?.to_string();
+    ensure!(listed.contains("south") && !listed.contains("valid"), "{listed}");
+    ensure!(listed.contains("(unnamed)"), "{listed}");
     Ok(())
 }

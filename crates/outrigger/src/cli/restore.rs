@@ -11,7 +11,7 @@ use outrigger_command::{
     output::{self, OutputArgs},
 };
 use outrigger_engine_local::Goal;
-use outrigger_identity::HostList;
+use outrigger_identity::{AuthorityError, HostList};
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::Space;
 use outrigger_node::backups::{RestoreOptions, Source, Staged};
@@ -52,11 +52,39 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "LOCATION")]
     payloads_to: Option<String>,
     #[command(flatten)]
+    hosts: HostsArgs,
+    #[command(flatten)]
     key: KeyArgs,
     #[command(flatten)]
     data: DataArgs,
     #[command(flatten)]
     output: OutputArgs,
+}
+
+/// What becomes of the tokens of hosts in a backup.
+#[derive(Clone, Copy, Debug, clap::Args)]
+struct HostsArgs {
+    /// Revoke the tokens of all hosts, so that none that was revoked after the backup works again. Each host then needs a new token, made with --host.
+    #[arg(long)]
+    revoke_hosts: bool,
+}
+
+impl HostsArgs {
+    /// Applies the choice to `list`, and returns the hosts that still have a valid token.
+    async fn apply(self, list: &HostList, now: Wall) -> Result<Vec<String>, AuthorityError> {
+        let mut entries = list.all().await?;
+        entries.retain(|it| it.revoked.is_none() && it.credential.check_expiry(now).is_ok());
+        let mut names: Vec<_> = entries.into_iter().map(|it| it.credential.name).collect();
+        names.dedup();
+        if !self.revoke_hosts {
+            return Ok(names);
+        }
+        for name in &names {
+            list.revoke(name, None).await?;
+        }
+        list.revoke_unnamed().await?;
+        Ok(Vec::new())
+    }
 }
 
 /// The point to which a backup is restored.
@@ -114,13 +142,14 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     options.payloads_to = args.payloads_to;
     let source = args.key.source(&args.location, WHAT, &context)?;
     let is_archive = matches!(source, Source::Archive(_));
+    let choice = args.hosts;
     let mut hosts = Vec::new();
     let stage = async |folder| -> Result<Staged, Failure> {
         let staged = source
             .stage(goal, options, folder, client(&context))
             .await
             .map_err(|error| failure(&args.location, WHAT, &error))?;
-        hosts = admitted_hosts(&staged, &context).await?;
+        hosts = settle_hosts(&staged, choice, &context).await?;
         Ok(staged)
     };
     let url = match args.store {
@@ -148,7 +177,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     if !hosts.is_empty() {
         output::note(&format!(
             "warning: the tokens of these hosts are valid, even if they were revoked after the backup: {}; \
-             repeat any such `outrigger host revoke`",
+             repeat any such `outrigger host revoke`, or restore with --revoke-hosts",
             hosts.join(", ")
         ));
     }
@@ -163,21 +192,20 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The hosts that have a valid token in the restored store. Only the operator knows which of them were revoked later.
-async fn admitted_hosts(staged: &Staged, context: &Context) -> Result<Vec<String>, Failure> {
-    let unreadable = || failed(&staged.folder.display().to_string(), "read");
+/// Applies `choice` before a runtime can serve the store. Returns the hosts that are still admitted: only the operator knows which
+/// of them were revoked after the backup.
+async fn settle_hosts(
+    staged: &Staged,
+    choice: HostsArgs,
+    context: &Context,
+) -> Result<Vec<String>, Failure> {
+    let unusable = || failed(&staged.folder.display().to_string(), "prepared");
     let world: Arc<dyn World> = context.world.clone();
-    let engine = staged.open(&world).map_err(|error| unreadable().why(error))?;
-    let entries = HostList::new(Space::new(engine.clone(), Arc::clone(&world))).all().await;
+    let engine = staged.open(&world).map_err(|error| unusable().why(error))?;
+    let list = HostList::new(Space::new(engine.clone(), Arc::clone(&world)));
+    let admitted = choice.apply(&list, world.wall()).await;
     engine.close().await;
-    let mut names: Vec<_> = entries
-        .map_err(|error| unreadable().why(error))?
-        .into_iter()
-        .filter(|it| it.revoked.is_none() && it.credential.check_expiry(world.wall()).is_ok())
-        .map(|it| it.credential.name)
-        .collect();
-    names.dedup();
-    Ok(names)
+    admitted.map_err(|error| unusable().why(error))
 }
 
 async fn into_folder(
