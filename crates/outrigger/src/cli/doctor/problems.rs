@@ -142,6 +142,8 @@ fn finding(problem: &ListedProblem) -> Finding {
     // Names and causes come from apps, and must not steer the terminal.
     let plain = |text: &str| text.trim().replace(char::is_control, " ");
     let check = if app.is_empty() { plain(what) } else { plain(&format!("{app}: {what}")) };
+    // That advice is for those who see the problem elsewhere, as in the console.
+    let next = if next == "outrigger doctor" { "" } else { next.as_str() };
     let lines = [("since", since.as_deref().unwrap_or("")), ("cause", cause), ("next", next)];
     let lines = lines.iter().filter(|(_, text)| !text.is_empty());
     let hint =
@@ -173,4 +175,14 @@ async fn outages(runtime: &Running, context: &Context, findings: &mut Vec<Findin
             }
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn doctor_does_not_advise_running_itself() {
+    let hint = |next: &str| {
+        finding(&ListedProblem::new(Severity::Error, "store-away", "", "away").next(next)).hint
+    };
+    assert_eq!(hint("outrigger doctor"), "");
+    assert_eq!(hint("outrigger list"), "next: outrigger list");
 }
