@@ -10,6 +10,7 @@ mod fences;
 mod model;
 mod races;
 mod reading;
+mod unflushed;
 
 use crate::{ApplyError, Change, Delete, Set, Store};
 use outrigger_kernel::{Deadline, World};
