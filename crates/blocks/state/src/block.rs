@@ -128,9 +128,12 @@ impl Block for StateBlock {
 
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
-            let writes =
-                backlogs(space(host), |it| it == app).await?.iter().map(|it| it.writes).sum();
-            Ok((writes > 0).then_some(("writes", writes)).into_iter().collect())
+            let Some(space) = space(host) else { return Ok(Vec::new()) };
+            let writes: u64 =
+                backlogs(Some(space), |it| it == app).await?.iter().map(|it| it.writes).sum();
+            let outboxes = api::unattended_outboxes(space, app).await?;
+            let kinds = [("writes", writes), ("outboxes", outboxes)];
+            Ok(kinds.into_iter().filter(|(_, count)| *count > 0).collect())
         })
     }
 

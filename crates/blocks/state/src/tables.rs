@@ -102,6 +102,9 @@ pub(crate) struct Flushing {}
 pub(crate) struct OpenOutbox {
     #[prost(string, tag = "1")]
     pub(crate) topic: String,
+    /// Until when a publisher is taken to run; none in the rows of releases that did not say.
+    #[prost(uint64, optional, tag = "2")]
+    pub(crate) attended_until_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -30,6 +30,7 @@ pub use http::{save_json, transact_with};
 pub use operation::{CAPABILITIES as STATE_CAPABILITIES, StateComponent};
 pub use outbox::{Joined, Outbox};
 pub use outbox_publisher::OutboxPublisher;
+pub(crate) use outbox_publisher::unattended_outboxes;
 pub use pending::{marked_by, marks};
 pub use scope::Scope;
 

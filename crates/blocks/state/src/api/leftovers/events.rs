@@ -4,7 +4,7 @@ use crate::{
     AnyStore, ExternalStore, GetError,
     api::{
         StateComponent,
-        outbox_publisher::{has_heartbeats, oldest_records, place_of},
+        outbox_publisher::{has_heartbeats, oldest_records, place_of, stop_counting},
         queues::{publishers, relays},
     },
     tables::OPEN_OUTBOXES,
@@ -79,6 +79,13 @@ pub(super) async fn external(
                 (name, place.clone()),
                 if is_served { Waits::Elsewhere } else { Waits::Since(time) },
             );
+        }
+    }
+    for address in topics.keys() {
+        // Events that were found may still be drained, for which the app has to run.
+        if !matches!(found.get(address), Some(Waits::Since(_))) {
+            let (name, place) = address.clone();
+            stop_counting(space, &(host.storage_name(), name, place), deadline).await;
         }
     }
     let leftover = |(address, waits): (Address, _)| {

@@ -35,7 +35,8 @@ mod tests;
 
 pub(super) use members::has_heartbeats;
 pub(super) use record::oldest_records;
-pub(super) use registry::place_of;
+pub(crate) use registry::unattended_outboxes;
+pub(super) use registry::{place_of, stop_counting};
 
 use crate::{Encryption, ExternalStore, GetError, KeyPrefix, StoredKey};
 use outrigger_events::{AnyBroker, NewMessage};

@@ -1,4 +1,5 @@
-//! A row in the runtime's own store for each outbox that may have records. It is how they are found after a change of the files.
+//! A row in the runtime's own store for each outbox that may have records. It is how they are found after a change of the files,
+//! and how an autoscaler learns that an app without instances has to run.
 
 use super::{OutboxPublisher, Shared};
 use crate::{
@@ -6,18 +7,20 @@ use crate::{
     tables::{OPEN_OUTBOXES, OpenOutbox},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{Record, Space, Write};
+use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_keyspace::{Level, Record, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_server::storage_name;
-use outrigger_work::{Pauses, until_done};
+use outrigger_work::{Pauses, Scan, until_done};
 use std::{convert::Infallible, time::Duration};
 
 /// How often the row is written: soon at first, since a publisher that was just leaving may have removed it.
 const INTERVALS: Pauses = Pauses::new(Duration::from_secs(10), Duration::from_secs(600));
-/// How long it outlasts that.
+/// A row that is not written again for this long is that of a crashed publisher. It exceeds the longest interval.
+const ATTENDED_FOR: Duration = Duration::from_secs(660);
+/// How long the row outlasts its last write.
 const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
-/// How long a shutdown waits for its removal.
-const REMOVED_WITHIN: Duration = Duration::from_secs(1);
+/// How long a shutdown waits for its removal or its last write.
+const CLOSED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Where `store` has its records, in words.
 pub(in crate::api) fn place_of(store: &dyn ExternalStore) -> String {
@@ -26,6 +29,37 @@ pub(in crate::api) fn place_of(store: &dyn ExternalStore) -> String {
         (None, Some(_)) => format!("the same shards, with the key prefix {:?}", store.key_prefix()),
         (None, None) => "the same system".to_owned(),
     }
+}
+
+/// How many outboxes of the app with this storage name may have records that nobody publishes. The records cannot be counted:
+/// only a runtime of the app reaches their store.
+pub(crate) async fn unattended_outboxes(space: &Space, app: &str) -> Result<u64, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let range = OPEN_OUTBOXES.range(&(app.to_owned(),));
+    let rows = Scan::new(&*snapshot, &OPEN_OUTBOXES, range).rows().await?;
+    let now = space.now();
+    let ends = rows.iter().filter_map(|row| row.value.attended_until_ms);
+    Ok(ends.filter(|end| *end <= now.0).count() as u64)
+}
+
+/// Takes an unattended outbox out of that count, because a start of its app does nothing for it. The row stays for searches.
+pub(in crate::api) async fn stop_counting(
+    space: &Space,
+    key: &(String, String, String),
+    deadline: Deadline,
+) {
+    let change = |tx: Tx| async move {
+        if let Some((row, _)) = tx.get(&OPEN_OUTBOXES, key).await?
+            && let Some(end) = row.attended_until_ms.map(Wall)
+            && end <= space.now()
+        {
+            let row = OpenOutbox { attended_until_ms: None, ..row };
+            tx.put(&OPEN_OUTBOXES, key, &row, Some(end.plus(KEPT_FOR)));
+        }
+        Ok::<_, TransactError<StoreFault>>(())
+    };
+    // If this fails, the next search for leftovers tries again.
+    drop(space.transact(deadline, change).await);
 }
 
 impl OutboxPublisher {
@@ -60,16 +94,19 @@ impl Shared {
         OPEN_OUTBOXES.key(&(app, self.component.clone(), place_of(&*self.store)))
     }
 
+    fn put_row(&self, space: &Space, topic: &str, attended_for: Duration) -> Write {
+        let now = space.now();
+        let attended_until_ms = Some(now.plus(attended_for).0);
+        Write::Put {
+            key: self.row(),
+            value: OpenOutbox { topic: topic.to_owned(), attended_until_ms }.encode_record(),
+            expires_at: Some(now.plus(KEPT_FOR)),
+        }
+    }
+
     pub(super) async fn stay_registered(&self, topic: &str) -> Infallible {
         let space = self.registry.wait().await;
-        let put = || {
-            let expires_at = Some(space.now().plus(KEPT_FOR));
-            space.write(vec![Write::Put {
-                key: self.row(),
-                value: OpenOutbox { topic: topic.to_owned() }.encode_record(),
-                expires_at,
-            }])
-        };
+        let put = || space.write(vec![self.put_row(space, topic, ATTENDED_FOR)]);
         let mut intervals = INTERVALS;
         loop {
             until_done(&*self.world, "outbox registry", put).await;
@@ -81,7 +118,15 @@ impl Shared {
     pub(super) async fn unregister(&self) {
         let Some(space) = self.registry.get() else { return };
         let delete = space.write(vec![Write::Delete { key: self.row() }]);
-        // If this fails, the row only causes a search or a warning.
-        drop(within(&*self.world, Deadline::after(&*self.world, REMOVED_WITHIN), delete).await);
+        // If this fails, the row only causes a search, a warning or a needless start.
+        drop(within(&*self.world, Deadline::after(&*self.world, CLOSED_WITHIN), delete).await);
+    }
+
+    /// This publisher may have left records. One that goes on corrects the row with its next write.
+    pub(super) async fn register_as_unattended(&self, topic: &str) {
+        let Some(space) = self.registry.get() else { return };
+        let put = space.write(vec![self.put_row(space, topic, Duration::ZERO)]);
+        // If this fails, it is noticed as late as a crash.
+        drop(within(&*self.world, Deadline::after(&*self.world, CLOSED_WITHIN), put).await);
     }
 }

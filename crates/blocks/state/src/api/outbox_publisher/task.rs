@@ -84,7 +84,10 @@ pub(super) async fn run(
         never = shared.stay_registered(&topic) => match never {},
         is_drained = publish_until_closed(&shared, broker, &topic) => is_drained,
     };
-    if shared.leave().await && is_drained {
+    let was_last = shared.leave().await;
+    if !is_drained {
+        shared.register_as_unattended(&topic).await;
+    } else if was_last {
         shared.unregister().await;
     }
 }

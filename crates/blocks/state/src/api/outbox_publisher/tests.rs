@@ -1,6 +1,6 @@
 //! Several publishers of one app on one store, on simulated time.
 
-use super::{OutboxPublisher, QUEUED_MAX};
+use super::{OutboxPublisher, QUEUED_MAX, stop_counting, unattended_outboxes};
 use crate::{
     ApplyError, Change, Encryption, EncryptionKey, ExternalStore, GetError, Item, KeyPrefix,
     Listing, Store,
@@ -442,4 +442,44 @@ async fn instances_publish_a_key_in_commit_order_and_leave_nothing_behind() {
             "only the members"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outbox_is_unattended_only_if_its_publisher_may_have_left_events() {
+    let systems = Systems::new(0);
+    let space = systems.store.space();
+    let unattended_after = async |seconds: u64| {
+        systems.world.sleep(Duration::from_secs(seconds)).await;
+        unattended_outboxes(space, &outrigger_server::storage_name("", "app")).await.unwrap()
+    };
+    let start = || {
+        let (publisher, link) = systems.start(true);
+        publisher.register_in(space);
+        (publisher, link)
+    };
+
+    let (failing, _) = start();
+    *systems.refused.lock().unwrap() = "paid";
+    systems.commit(&failing, ("k", "paid"), true).await;
+    assert_eq!(unattended_after(1).await, 0);
+    failing.close().await;
+    assert_eq!(unattended_after(0).await, 1);
+
+    *systems.refused.lock().unwrap() = "nothing";
+    let (idle, _) = start();
+    for _ in 0..100 {
+        assert_eq!(unattended_after(31).await, 0);
+    }
+    idle.close().await;
+    assert_eq!(unattended_after(700).await, 0);
+
+    let (crashing, link) = start();
+    assert_eq!(unattended_after(1).await, 0);
+    let key = (outrigger_server::storage_name("", "app"), "s".to_owned(), crashing.place());
+    let soon = || Deadline::after(&*systems.world, Duration::from_secs(5));
+    link.is_dead.store(true, Ordering::Relaxed);
+    drop(crashing);
+    assert_eq!(unattended_after(700).await, 1);
+    stop_counting(space, &key, soon()).await;
+    assert_eq!(unattended_after(0).await, 0);
 }
