@@ -297,3 +297,19 @@ fn a_runtime_of_another_host_remembers_a_hold_while_the_store_is_down() -> Resul
     assert_eq!(app.wait_for("/on/saved", 1).len(), 1);
     Ok(())
 }
+
+#[test]
+fn a_reload_that_renames_a_store_and_drops_its_keys_is_refused() -> Result<()> {
+    let system = System::new()?;
+    let key = ("primaryEncryptionKey", "000102030405060708090a0b0c0d0e0f");
+    let encrypted = system.in_redis("old", &[key]);
+    let plain = system.in_redis("new", &[]);
+    let node = system.start(&encrypted).ready()?;
+    ensure!(node.post("/v1.0/state/old", &json!([{"key": "k", "value": 1}]))?.status == 204);
+    node.home.write("resources/changing.yaml", &plain)?;
+    wait::within(wait::SOON * 4, "the refusal", || node.log().find("store new is encrypted"));
+    node.home
+        .write("resources/changing.yaml", &system.in_redis("new", &[("keyPrefix", "other")]))?;
+    wait::within(wait::SOON * 4, "the reload", || node.log().find("resources reloaded"));
+    Ok(())
+}

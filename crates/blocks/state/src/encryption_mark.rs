@@ -46,6 +46,8 @@ pub struct EncryptionMark {
     prefix: String,
     key: String,
     is_refused: AtomicBool,
+    /// Whether encrypted writes have gone ahead, and no attempt to set the mark has succeeded.
+    is_unset: AtomicBool,
     /// The monotonic time until which a write costs no extra request.
     valid_until: AtomicU64,
 }
@@ -74,6 +76,7 @@ impl EncryptionMark {
             prefix,
             key,
             is_refused: AtomicBool::new(false),
+            is_unset: AtomicBool::new(false),
             valid_until: AtomicU64::new(NEVER_SEEN),
         }
     }
@@ -149,6 +152,11 @@ impl EncryptionMark {
         self.is_refused.load(Ordering::Acquire)
     }
 
+    /// The key of the mark, if encrypted writes have gone ahead without it.
+    pub(crate) fn unset_key(&self) -> Option<&str> {
+        self.is_unset.load(Ordering::Acquire).then_some(self.key.as_str())
+    }
+
     /// Removes the mark, once all values are decrypted.
     ///
     /// # Errors
@@ -202,7 +210,12 @@ impl EncryptionMark {
             let set = Set { content_type, ..Set::new(&self.key, VALUE) };
             place.apply(vec![Change::Set(set)], Vec::new(), deadline).await
         };
-        match self.in_all_places(put, deadline).await {
+        let result = self.in_all_places(put, deadline).await;
+        // A renewal that fails leaves the mark as it was.
+        if result.is_ok() || !self.has_been_seen() {
+            self.is_unset.store(result.is_err(), Ordering::Release);
+        }
+        match result {
             Ok(_) => Some(Writes::Allowed),
             Err(error) if rejects_the_key(&error) => {
                 if !self.has_been_seen() {

@@ -1,4 +1,4 @@
-//! The problems of state stores: events that wait in the outbox of another system's store, and missing encryption keys.
+//! The problems of state stores: events that wait in the outbox of another system's store, and missing encryption keys or marks.
 
 use super::StateComponent;
 use crate::EncryptionMark;
@@ -36,6 +36,14 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
             "the store is encrypted, and the component of this runtime has no primaryEncryptionKey",
         )
         .next("give the component its key");
+        problems.push(problem.about("target", name));
+    }
+    for (name, mark) in components.of::<EncryptionMark>() {
+        let Some(key) = mark.unset_key() else { continue };
+        let what = format!("{name} could not record that it is encrypted");
+        let problem = ListedProblem::new(Severity::Warning, "encryption-not-recorded", &app, what)
+            .cause("the store was down or has denied the write, so a runtime without keys may not be refused")
+            .next(format!("let the database user write the key {key}; later writes try again"));
         problems.push(problem.about("target", name));
     }
     problems

@@ -99,6 +99,7 @@ async fn a_store_that_is_down_is_asked_again_and_one_shard_is_enough() {
     let other_app = of(Encryption::default(), "till||");
     let deadline = soon(&shard);
     with_keys.before_write(deadline).await.unwrap();
+    assert_eq!(with_keys.unset_key(), Some("shop||||encrypted:db"));
     for mark in [&without_keys, &other_app] {
         assert!(matches!(mark.before_write(deadline).await, Err(ApplyError::Store(_))));
         assert!(!mark.refuses_writes());
@@ -107,6 +108,7 @@ async fn a_store_that_is_down_is_asked_again_and_one_shard_is_enough() {
     let shards = vec![AnyStore::External(Arc::new(Down::default())), shard.into()];
     *store.0.lock().unwrap() = Some(shards);
     with_keys.before_write(deadline).await.unwrap();
+    assert_eq!(with_keys.unset_key(), None);
     assert!(matches!(without_keys.before_write(deadline).await, Err(ApplyError::Refused(_))));
     other_app.before_write(deadline).await.unwrap();
 }

@@ -50,6 +50,18 @@ pub(super) fn read(assembly: &Assembly<'_>, spec: &Spec<'_>) -> Result<Option<Ad
     }
 }
 
+/// The stores that a reload removes from the files, and that keep their keys where `own` does. It may be one of them, renamed.
+pub(super) fn removed_from_place<'a>(
+    assembly: &Assembly<'a>,
+    own: &StateComponent,
+) -> impl Iterator<Item = &'a Arc<StateComponent>> {
+    let previous =
+        assembly.previous.into_iter().flat_map(|all| all.of::<StateComponent>().values());
+    previous.filter(move |old| {
+        !assembly.names_in_files.contains(&&*old.name) && old.store.is_same_place(&own.store)
+    })
+}
+
 /// Refuses a reload that renames a store while sagas hold locks in it. Only a reload knows that the two names mean one store.
 pub(super) async fn verify_store(
     assembly: &Assembly<'_>,
@@ -61,9 +73,7 @@ pub(super) async fn verify_store(
     else {
         return Ok(());
     };
-    let is_gone = |old: &&Arc<StateComponent>| !assembly.names_in_files.contains(&&*old.name);
-    let mut gone = previous.of::<StateComponent>().values().filter(is_gone);
-    let Some(former) = gone.find(|old| old.store.is_same_place(&own.store)) else { return Ok(()) };
+    let Some(former) = removed_from_place(assembly, own).next() else { return Ok(()) };
     if previous.of::<StateComponent>().contains_key(name) {
         return Ok(());
     }

@@ -1,5 +1,6 @@
 //! The encryption keys of a state store, from its component, and the refusal of an encrypted store that has none.
 
+use super::adoption::removed_from_place;
 use crate::{Encryption, EncryptionKey, EncryptionMark, api::StateComponent};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::Deadline;
@@ -57,7 +58,7 @@ pub(super) async fn guard(
         if allows_unencrypted {
             return Ok(());
         }
-        let before = assembly.previous.and_then(|all| all.of::<StateComponent>().get(name));
+        let before = predecessor(assembly, state);
         if before.is_some_and(|before| before.encryption.primary.is_some()) {
             return Err(keys_missing(component));
         }
@@ -72,6 +73,18 @@ pub(super) async fn guard(
     }
     assembly.built.insert(name.clone(), Arc::new(mark));
     Ok(())
+}
+
+/// The store that `state` replaces in a reload: the one of its name, or else one with the same values that has left the files.
+fn predecessor<'a>(
+    assembly: &Assembly<'a>,
+    state: &StateComponent,
+) -> Option<&'a Arc<StateComponent>> {
+    let previous = assembly.previous?.of::<StateComponent>();
+    let start =
+        |it: &StateComponent| it.prefix.start(assembly.app_id, assembly.namespace, &it.name);
+    let renamed = || removed_from_place(assembly, state).find(|old| start(old) == start(state));
+    previous.get(&*state.name).or_else(renamed)
 }
 
 /// The primary and the secondary key of a state store.
