@@ -157,11 +157,18 @@ fn a_flag_is_switched_and_rolled_out() -> Result<()> {
     stdout_of(&node, &["flag", "rollout", "beta", "100%"])?;
     served(true);
     let list = stdout_of(&node, &["flag", "list"])?;
-    ensure!(list.contains("rolling out on") && list.contains("shop"), "{list}");
+    ensure!(list.contains("rolling out on at 100%") && list.contains("shop"), "{list}");
+    ensure!(!list.contains("paused"), "{list}");
+    stdout_of(&node, &["flag", "off", "beta"])?;
+    served(false);
+    let list = stdout_of(&node, &["flag", "list"])?;
+    ensure!(list.contains("rolling out on at 100% (paused)"), "{list}");
+    stdout_of(&node, &["flag", "on", "beta"])?;
+    served(true);
     stdout_of(&node, &["flag", "rollout", "beta", "--stop"])?;
     served(false);
     let past = stdout_of(&node, &["flag", "history", "beta"])?;
-    ensure!(past.lines().count() == 6 && past.contains("it burns"), "{past}");
+    ensure!(past.lines().count() == 8 && past.contains("it burns"), "{past}");
     stdout_of(&node, &["flag", "delete", "beta"])?;
     eventually("the flag to be gone", || {
         let gone = run(&node, &["flag", "evaluate", "beta"]).ok()?;

@@ -170,8 +170,11 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
     };
     match args.subcommand {
         FlagCommand::List { output, target } => {
-            let all = ListFlags::call(&client(target)?, []).send(WHAT).await?;
-            let rows: Vec<Value> = all.iter().map(list_row).collect();
+            let client = client(target)?;
+            let all = ListFlags::call(&client, []).send(WHAT).await?;
+            let percents = rollout_percents(&client, &all).await;
+            let row = |flag: &ListedFlag| list_row(flag, percents.get(&flag.name).copied());
+            let rows: Vec<Value> = all.iter().map(row).collect();
             output::rows(output.format(), &LIST_COLUMNS, &rows);
         }
         FlagCommand::Get { name, output, target } => {
@@ -327,8 +330,22 @@ fn read_steps(text: &str) -> Result<Vec<Value>, Failure> {
     })
 }
 
+/// How far the roll-outs that are not stopped have come, by flag. That depends on the store's clock and on the flag's history.
+async fn rollout_percents(client: &Client, all: &[ListedFlag]) -> BTreeMap<String, f64> {
+    let mut percents = BTreeMap::new();
+    for ListedFlag { name, flag, .. } in all {
+        if flag["rollout"].is_null() || !flag["rollout"]["stopped"].is_null() {
+            continue;
+        }
+        // The list comes from the runtime's memory, and is printed even while the store is down.
+        let Ok(stored) = GetFlag::call(client, [name]).send(WHAT).await else { break };
+        percents.extend(stored.rollout.map(|progress| (name.clone(), progress.percent)));
+    }
+    percents
+}
+
 /// A flag as a row of the list.
-fn list_row(listed: &ListedFlag) -> Value {
+fn list_row(listed: &ListedFlag, percent: Option<f64>) -> Value {
     let flag = listed.flag.rounded();
     let mut serves = match &flag["default"] {
         Value::String(variant) => variant.clone(),
@@ -340,7 +357,9 @@ fn list_row(listed: &ListedFlag) -> Value {
     if flag["rollout"]["stopped"].is_object() {
         serves.push_str(", a roll-out was stopped");
     } else if let Some(variant) = flag["rollout"]["variant"].as_str() {
-        serves = format!("{serves}, rolling out {variant}");
+        let share = percent.map(|percent| format!(" at {percent}%")).unwrap_or_default();
+        let pause = if flag["enabled"] == false { " (paused)" } else { "" };
+        serves = format!("{serves}, rolling out {variant}{share}{pause}");
     }
     json!({
         "name": listed.name,
