@@ -222,3 +222,27 @@ fn flags_that_a_new_component_hides_are_a_problem() -> Result<()> {
     ensure!(is_listed() == Some(false));
     Ok(())
 }
+
+#[test]
+fn flag_store_keeps_the_flags_through_a_rename_and_beside_other_components() -> Result<()> {
+    let store = |name: &str, entries: &[(&str, &str)]| {
+        outrigger_tests::components::component(name, "configuration.outrigger", "v1", entries)
+    };
+    let node = Start::sidecar("shop").resource("store.yaml", &store("old", &[])).ready()?;
+    let flag = "/v1.0-alpha1/flags/checkout";
+    let until_status = |status| {
+        eventually("the reload", || (node.get(flag).ok()?.status == status).then_some(()));
+    };
+    ensure!(node.send("PUT", flag, &[], b"{}")?.status == 200);
+    node.home.write("resources/store.yaml", &store("new", &[]))?;
+    eventually("the warning", || node.log().find("flagStore with the value old"));
+    until_status(404);
+
+    let both = [store("basics", &[]), store("new", &[("flagStore", "old")])];
+    node.home.write("resources/store.yaml", &both.join("\n---\n"))?;
+    until_status(200);
+    node.home.write("resources/more.yaml", &store("more", &[("flagStore", "more")]))?;
+    eventually("the refusal", || node.log().find("has it too"));
+    ensure!(node.get(flag)?.status == 200);
+    Ok(())
+}

@@ -1,10 +1,10 @@
 //! The description of the block, and its part in the life of an app.
 
 use crate::{api, command::Command};
-use outrigger_command::CommandSet;
+use outrigger_command::{CommandSet, failure::Failure};
 use outrigger_server::{
     Block, Components, Description, Host,
-    factory::Factory,
+    factory::{Assembly, Factory},
     ownership::{Owned, Owner, Ownership, StoredRow},
     problems::ListedProblem,
 };
@@ -38,6 +38,12 @@ impl Block for ConfigurationBlock {
 
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&api::factory::ConfigurationFactory]
+    }
+
+    fn assembled(&self, assembly: &mut Assembly<'_>) -> Result<(), Failure> {
+        let notice = api::flags::hidden::reload_notice(assembly);
+        assembly.notices.extend(notice);
+        Ok(())
     }
 
     fn use_components(&self, host: &Arc<Host>, components: &Components) {

@@ -26,6 +26,11 @@ pub(super) const TABLES: &[Table] = &[
         ],
     },
     Table {
+        title: "Every configuration store",
+        types: "configuration.*",
+        keys: &[used("flagStore", "the name under which the app's feature flags are stored")],
+    },
+    Table {
         title: "Every binding",
         types: "bindings.*",
         keys: &[

@@ -12,7 +12,11 @@ use outrigger_command::{
     client::{Address, Folder, whole},
     failure::Failure,
 };
-use outrigger_configuration::{AnyStore, Store, api::ConfigurationComponent, flags::Flags};
+use outrigger_configuration::{
+    AnyStore, Store,
+    api::{ConfigurationComponent, flags::FLAG_STORE},
+    flags::Flags,
+};
 use outrigger_kernel::{BoxFuture, World, namespace_or_default};
 use outrigger_keyspace::{KeySpace, Space};
 use outrigger_namespaces::{catalog, tables::prefix_of};
@@ -55,19 +59,20 @@ pub(super) fn store(context: &Context, name: Option<&str>) -> Result<Address, Fa
     Ok(Address::Folder(Arc::new(StoreInFolder { folder, name, namespace })))
 }
 
-/// The store that holds the feature flags of an app started here: its first configuration store by name.
+/// The store that holds the feature flags of an app started here.
 fn store_of_flags(layers: &Layers) -> Result<Option<String>, Failure> {
     let configured: Vec<PathBuf> =
         layers.list("resources.paths").into_iter().map(PathBuf::from).collect();
     let loaded = resources::read(&resource_paths(&configured, Path::new("")));
     loaded.check()?;
     let stores = loaded.resources.iter().filter_map(|resource| match &resource.body {
-        Body::Component(component) if component.block() == "configuration" => {
-            Some(&component.head.name)
-        }
+        Body::Component(component) if component.block() == "configuration" => Some(component),
         _ => None,
     });
-    Ok(stores.min().cloned())
+    let chosen =
+        stores.clone().find_map(|store| store.literal(FLAG_STORE).filter(|name| !name.is_empty()));
+    let first = stores.map(|store| store.head.name.as_str()).min();
+    Ok(chosen.or(first).map(str::to_owned))
 }
 
 impl Folder for StoreInFolder {

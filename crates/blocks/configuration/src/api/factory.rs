@@ -1,6 +1,6 @@
 //! Builds configuration stores from their documents.
 
-use super::{CONFIGURATION_CAPABILITIES, ConfigurationComponent};
+use super::{CONFIGURATION_CAPABILITIES, ConfigurationComponent, flags::choice};
 use crate::{AnyStore, ExternalStore, Store, flags::Flags};
 use outrigger_command::failure::Failure;
 use outrigger_server::factory::{Assembly, Backend, Factory, Spec, owned};
@@ -18,7 +18,8 @@ impl Factory for ConfigurationFactory {
         // Feature flags need history and change tracking, so they stay in the embedded store.
         let kept = if is_external { Backend::Engine } else { spec.backend };
         let embedded = Store::new(assembly.runtime.space(kept)?, spec.name);
-        let flags = Arc::new(Flags::of(&embedded));
+        let flag_store = Store::new(embedded.space().clone(), choice::read(assembly, spec)?);
+        let flags = Arc::new(Flags::of(&flag_store));
         let (capabilities, store) = if is_external {
             let store: Arc<dyn ExternalStore> = spec.connect()?;
             (store.capabilities(), AnyStore::External { store, world: assembly.world() })

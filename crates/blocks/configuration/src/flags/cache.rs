@@ -146,6 +146,11 @@ impl Flags {
         Self { store: store.flags(), running: OnceCell::new(), observed: Mutex::default() }
     }
 
+    /// The name under which they are stored.
+    pub(crate) fn store_name(&self) -> &str {
+        self.store.name()
+    }
+
     /// Whether both are the flags of the same store.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {

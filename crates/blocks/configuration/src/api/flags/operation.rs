@@ -1,6 +1,6 @@
-//! Finds the app's feature flags (in its first configuration store), and connects them to roll-out metrics and call
-//! fallbacks.
+//! Finds the app's feature flags, and connects them to roll-out metrics and call fallbacks.
 
+use super::choice;
 use crate::{
     ApplyError,
     api::{ConfigurationComponent, apply_fault, codes, get_fault},
@@ -24,8 +24,7 @@ static FLAGS_HEADER: HeaderName = HeaderName::from_static(names::FLAGS);
 /// Finds the store that has the app's flags.
 pub(crate) fn find(host: &Host) -> Result<Arc<ConfigurationComponent>, Fault> {
     let components = host.components.load();
-    let first = components.of::<ConfigurationComponent>().values().next().cloned();
-    first.ok_or_else(|| {
+    choice::in_use(&components).cloned().ok_or_else(|| {
         let message = "flags are kept in a configuration store, and there is none";
         Fault::new(&codes::CONFIGURATION_NOT_CONFIGURED, message)
     })
@@ -89,7 +88,7 @@ pub(crate) fn fault(store: &ConfigurationComponent, error: &FlagError) -> Fault 
 /// Connects flag-controlled fallbacks to the flag store. A call never waits for a read: until the store has been read once,
 /// a flag counts as off. The flags of a store that can be away are loaded ahead of their first use.
 pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
-    let Some(store) = components.of::<ConfigurationComponent>().values().next() else { return };
+    let Some(store) = choice::in_use(components) else { return };
     let mut is_needed = false;
     for fallback in components.calls.fallbacks().filter(|one| one.settings().flag.is_some()) {
         let (flags, clock) = (Arc::clone(&store.flags), Arc::clone(world));
