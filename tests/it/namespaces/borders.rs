@@ -284,3 +284,36 @@ fn a_runtime_that_ignores_the_isolation_of_its_namespace_is_refused() -> Result<
     })?;
     save(&store.holder, "k", "1")
 }
+
+#[test]
+fn what_a_grant_cannot_copy_is_a_bad_request() -> Result<()> {
+    let store = Store::with(&["live"])?;
+    let claim_check = [("claimCheckStore", "payloads"), ("claimCheckThreshold", "4Ki")];
+    let outbox = [("outboxPublishPubsub", "bus"), ("outboxPublishTopic", "news")];
+    let large = json!("x".repeat(8 << 10));
+    let transaction =
+        json!({"operations": [{"operation": "upsert", "request": {"key": "k", "value": large}}]});
+    let events = json!({"events": [{"type": "booked", "data": 1}]});
+    for (own, other) in [("live", "default"), ("default", "live")] {
+        store.command(&format!("namespace grant {own} --to {other} --topic bus/news"))?;
+        store.command(&format!("namespace grant {other} --to {own} --topic ledger/accounts"))?;
+        let start = with_streams(Start::sidecar("shop"))
+            .resource("bus.yaml", &component("bus", "pubsub.outrigger", "v1", &claim_check))
+            .resource("orders.yaml", &component("orders", "state.outrigger", "v1", &outbox));
+        let node = store.place(own, start).ready()?;
+        for (path, body) in [
+            ("/v1.0/publish/bus/news?metadata.deliverAfter=1h", &large),
+            ("/v1.0/publish/bus/news", &large),
+            ("/v1.0/state/orders/transaction", &transaction),
+            (ACCOUNT, &events),
+        ] {
+            let response = node.post(path, body)?;
+            let text = response.text();
+            assert_eq!(response.status, 400, "{own} {path}: {text}");
+            assert!(text.contains("grant") && !text.contains("unavailable"), "{text}");
+        }
+        post(&node, "/v1.0/publish/bus/news?metadata.deliverAfter=1h", &json!("small"))?;
+        post(&node, "/v1.0/publish/bus/private?metadata.deliverAfter=1h", &large)?;
+    }
+    Ok(())
+}

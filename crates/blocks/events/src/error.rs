@@ -1,6 +1,6 @@
 //! Errors of this crate, one type per operation. Every limit has its own variant, which names it.
 
-use crate::limits;
+use crate::{TopicLog, limits};
 use outrigger_keyspace::{CommitError, Corrupt, ReadError, StoreFault, TransactError};
 
 /// Why a publish failed. Nothing was published, except with [`PublishError::Partly`], and possibly with
@@ -40,7 +40,7 @@ pub enum PublishError {
         /// Their stored size.
         bytes: usize,
     },
-    /// An external broker's connector cannot encode the message.
+    /// An external broker's connector cannot encode the message, or a grant of the topic forbids it.
     #[error("{0}")]
     Invalid(String),
     /// The store is full.
@@ -119,7 +119,7 @@ impl From<CommitError> for PublishError {
         match error {
             CommitError::Full(why) => Self::Full(why),
             CommitError::Unknown(why) => Self::Unknown(why),
-            CommitError::Unavailable(why) => Self::Unavailable(why),
+            CommitError::Unavailable(why) => StoreFault::Unavailable(why).into(),
             other => Self::Unavailable(other.to_string()),
         }
     }
@@ -127,6 +127,9 @@ impl From<CommitError> for PublishError {
 
 impl From<StoreFault> for PublishError {
     fn from(fault: StoreFault) -> Self {
+        if let Some(why) = TopicLog::refusal_in(&fault) {
+            return Self::Invalid(why.to_owned());
+        }
         match fault {
             StoreFault::Full(why) => Self::Full(why),
             StoreFault::Unknown(why) => Self::Unknown(why),

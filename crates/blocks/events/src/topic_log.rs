@@ -2,10 +2,11 @@
 
 use crate::{
     publish,
-    tables::{LATER, MESSAGES, TopicKeys, is_urgent},
+    tables::{LATER, MESSAGES, TopicKeys, blob_in_row, is_urgent},
 };
 use bytes::Bytes;
-use outrigger_keyspace::{KeyRange, Write};
+use outrigger_keyspace::{KeyRange, StoreFault, Write};
+use outrigger_server::ownership::StoredRow;
 
 /// The log of one topic.
 #[derive(Debug)]
@@ -16,6 +17,32 @@ pub struct TopicLog {
 }
 
 impl TopicLog {
+    /// How the reason ends when a grant refuses an event with a claim check.
+    pub const NO_CLAIM_CHECKS: &'static str =
+        "is granted to another namespace, so its events must be too small for the claim check";
+    /// How the reason ends when a grant refuses an append to a stream.
+    pub const NO_STREAMS: &'static str = "cannot hold streams in a namespace that receives it by a grant: the copies are in no stream, and could never be erased";
+
+    /// The reason, if `fault` is one of those refusals, which no retry ends.
+    ///
+    /// The store's protocol can report them only as an outage with a text, so these texts must not change.
+    #[must_use]
+    pub fn refusal_in(fault: &StoreFault) -> Option<&str> {
+        let StoreFault::Unavailable(why) = fault else { return None };
+        let is_refusal = why.ends_with(Self::NO_CLAIM_CHECKS) || why.ends_with(Self::NO_STREAMS);
+        is_refusal.then_some(why.as_str())
+    }
+
+    /// The log that a row is destined for, if the row is a delayed message with a claim check.
+    #[must_use]
+    pub fn of_delayed_claim_check(key: &[u8], value: &Bytes) -> Option<Self> {
+        let mut row = StoredRow::new(key, value).ok()?;
+        if row.table != LATER.number() || blob_in_row(key, value).is_none() {
+            return None;
+        }
+        Some(Self::new(&row.text().ok()?, &LATER.decode(value.clone()).ok()?.topic))
+    }
+
     /// The log of `topic` in the embedded broker `broker`.
     #[must_use]
     pub fn new(broker: &str, topic: &str) -> Self {

@@ -2,6 +2,7 @@
 
 use crate::catalog::{GRANTS_MAX, NAME_BYTES_MAX, NAMESPACES_MAX, RECEIVERS_MAX};
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_events::TopicLog;
 use outrigger_keyspace::{CommitError, StoreFault};
 
 /// Why a namespace cannot be changed or used.
@@ -61,13 +62,9 @@ pub enum NamespaceError {
     ForeignGroup { topic: String, group: String },
     #[error("{refused}: the namespace {0} is isolated, which its release does not support", refused = StoreFault::CLIENT_REFUSED)]
     Ignored(String),
-    #[error(
-        "{0} cannot hold streams in a namespace that receives it by a grant: the copies are in no stream, and could never be erased"
-    )]
+    #[error("{0} {why}", why = TopicLog::NO_STREAMS)]
     ReceivesStreams(String),
-    #[error(
-        "{0} is granted to another namespace, so its events must be too small for the claim check"
-    )]
+    #[error("{0} {why}", why = TopicLog::NO_CLAIM_CHECKS)]
     ClaimCheck(String),
     #[error(
         "{0} is replicated between sites, and a restore would drop the writes that the other sites do not have yet"

@@ -1,7 +1,7 @@
 //! [`Stream`]: the handle of one stream, and its index.
 
 use crate::tables::{BATCHES, HEADS, Head};
-use outrigger_events::{Broker, PublishError};
+use outrigger_events::{Broker, PublishError, TopicLog};
 use outrigger_keyspace::{KeyRange, Level, Snapshot, Stamp, StoreFault};
 use outrigger_work::{Limit, Scan};
 use std::sync::Arc;
@@ -45,7 +45,11 @@ pub enum StreamError {
 
 impl<T: Into<StoreFault>> From<T> for StreamError {
     fn from(fault: T) -> Self {
-        Self::Store(fault.into())
+        let fault: StoreFault = fault.into();
+        match TopicLog::refusal_in(&fault) {
+            Some(why) => Self::Invalid(why.to_owned()),
+            None => Self::Store(fault),
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use super::{Governor, Origin, added_bytes};
 use crate::{
     NamespaceError,
     follower::{GrantedTopic, Known},
-    tables::{MISSED, prefix_of},
+    tables::{MISSED, prefix_of, split_key},
 };
 use bytes::Bytes;
 use outrigger_events::TopicLog;
@@ -31,6 +31,12 @@ impl Governor {
                 && let Some(topic) = known.never_streams.get(key)
             {
                 return Err(NamespaceError::ReceivesStreams(topic.clone()).into_refusal());
+            } else if origin == Origin::Request
+                && let Some(start) = destination_of_delayed_claim_check(write)
+                && let Some(topic) = known.topics.get(&start)
+            {
+                // When the event is due, there is no publisher left to tell.
+                return Err(NamespaceError::ClaimCheck(topic.name.clone()).into_refusal());
             }
         }
         for (start, mut events) in events {
@@ -60,6 +66,19 @@ impl Governor {
         let limit = quota.saturating_add(super::reserve(quota) / 2);
         self.account(range).meter.bytes_against(limit).await < limit
     }
+}
+
+/// Whether `write`, which is to the common range, matters if its topic is granted.
+pub(super) fn concerns_grants(write: &Write) -> bool {
+    TopicLog::is_append(write) || destination_of_delayed_claim_check(write).is_some()
+}
+
+/// What the keys of its topic begin with, if `write` stores a delayed event that has a claim check.
+fn destination_of_delayed_claim_check(write: &Write) -> Option<Bytes> {
+    let Write::PutStamped { prefix, value, .. } = write else { return None };
+    let (range, key) = split_key(prefix);
+    let log = TopicLog::of_delayed_claim_check(key, value)?;
+    Some([&prefix_of(range)[..], log.start()].concat().into())
 }
 
 fn writes_in(range: u32, topic: &GrantedTopic, copied: &[Bytes], missed: usize) -> Vec<Write> {

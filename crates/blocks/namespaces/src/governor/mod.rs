@@ -15,7 +15,6 @@ use bytes::Bytes;
 use meter::Meter;
 use outrigger_command::output;
 use outrigger_coordination::Registry;
-use outrigger_events::TopicLog;
 use outrigger_kernel::{BoxFuture, DEFAULT_NAMESPACE, Wall, namespace_or_default};
 use outrigger_keyspace::{
     CommitError, CommitId, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot,
@@ -130,7 +129,7 @@ impl Governor {
     /// Whether a commit to the common range may publish to a granted topic.
     fn may_need_copies(&self, transaction: &Transaction) -> bool {
         self.catalog.known.load().as_ref().is_none_or(|known| !known.topics.is_empty())
-            && transaction.writes.iter().any(TopicLog::is_append)
+            && transaction.writes.iter().any(copies::concerns_grants)
     }
 
     async fn admit(

@@ -3,6 +3,7 @@
 use super::StateStore;
 use crate::{ApplyError, GetError, IllegalKey, StoreStatus, api::codes};
 use http::StatusCode;
+use outrigger_events::TopicLog;
 use outrigger_keyspace::StoreFault;
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_server::{
@@ -106,7 +107,10 @@ impl StateStore<'_> {
                 fault(&error).status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
             }
             ApplyError::Refused(refusal) => Fault::new(refusal.0, format!("{what}: {refusal}")),
-            ApplyError::Store(ref failure) => fault(&error).of_store(failure),
+            ApplyError::Store(ref failure) => match TopicLog::refusal_in(failure) {
+                Some(why) => fault(&why).status(StatusCode::BAD_REQUEST, Code::InvalidArgument),
+                None => fault(&error).of_store(failure),
+            },
             ApplyError::Status(ref status) => {
                 with_status(fault(&error), status).with_effect(Effect::Nothing)
             }
@@ -136,6 +140,9 @@ pub(in crate::api) fn read_class<T>(result: &Result<T, GetError>) -> Class {
 pub(in crate::api) fn apply_class<T>(result: &Result<T, ApplyError>) -> Class {
     match result {
         Ok(_) => Class::Success,
+        Err(ApplyError::Store(failure)) if TopicLog::refusal_in(failure).is_some() => {
+            Class::Ignored
+        }
         Err(ApplyError::Store(StoreFault::Unavailable(_) | StoreFault::Contended)) => {
             Class::Failure
         }
