@@ -109,6 +109,7 @@ fn beyond_its_reserve_a_namespace_stops_no_sender_and_can_make_room() -> Result<
     post(&store.holder, "/v1.0/publish/pubsub/news", &json!(1))?;
     store.command("namespace quota live --bytes 1Mi")?;
     post(&store.holder, "/v1.0/publish/pubsub/news", &json!(2))?;
+    store.command("namespace grant default --to live --topic pubsub/news")?;
 
     let live = store.shop("live", &shop)?;
     until_shown(&live, "/v1.0-alpha1/problems", "has missed 1 of the events");
@@ -116,5 +117,9 @@ fn beyond_its_reserve_a_namespace_stops_no_sender_and_can_make_room() -> Result<
     assert!(save(&live, "k0", "1").is_err());
     let deleted = live.send("DELETE", ACCOUNT, &[], b"")?;
     assert!(deleted.status < 300, "{}", deleted.text());
+    store.command("namespace grant default --to live --topic pubsub/news --forget-missed")?;
+    eventually("the end of the problem", || {
+        (!live.get("/v1.0-alpha1/problems").ok()?.text().contains("has missed")).then_some(())
+    });
     Ok(())
 }

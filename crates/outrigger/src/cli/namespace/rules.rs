@@ -88,6 +88,9 @@ pub(super) struct GrantArgs {
     /// Grant a topic even if `create --copy` has given the same delayed events to both sides.
     #[arg(long)]
     allow_duplicates: bool,
+    /// Clear the count of the topic's events that the other namespace has missed.
+    #[arg(long = "forget-missed", requires = "topic")]
+    forgets_missed: bool,
 }
 
 fn calls(text: &str) -> Result<Granted, &'static str> {
@@ -114,7 +117,7 @@ pub(super) async fn grant(
     store: &Space,
     context: &Context,
 ) -> Outcome {
-    let GrantArgs { named, to, calls, topic, allow_duplicates } = args;
+    let GrantArgs { named, to, calls, topic, allow_duplicates, forgets_missed } = args;
     let grant = |granted: &Granted| Grant {
         from: named.name.clone(),
         to: to.clone(),
@@ -133,14 +136,16 @@ pub(super) async fn grant(
     }
     catalog::set_grants(store, &grants, is_granted).await?;
     context.world.sleep(HEARD_WITHIN).await;
-    if is_granted {
-        for grant in &grants {
-            let count @ 1.. = missed(store, grant).await.map_err(store_failed)? else { continue };
+    for grant in &grants {
+        let count @ 1.. = missed(store, grant).await.map_err(store_failed)? else { continue };
+        // Only on request: a deployment script that repeats its grants must not hide a loss.
+        let remark = if *forgets_missed {
             forget_missed(store, grant).await?;
-            output::note(&format!(
-                "{to} has missed {count} of the granted events; doctor no longer reports that"
-            ));
-        }
+            "doctor no longer reports that"
+        } else {
+            "--forget-missed clears that count"
+        };
+        output::note(&format!("{to} has missed {count} of the granted events; {remark}"));
     }
     named.done(&format!("{} that to {to}", if is_granted { "grants" } else { "no longer grants" }))
 }
