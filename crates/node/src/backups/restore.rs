@@ -62,6 +62,8 @@ pub struct Staged {
     pub missing: Option<Missing>,
     /// Its folder.
     pub folder: PathBuf,
+    /// The [id](tables::Status::id) of the store that was backed up, or 0 if it had none.
+    pub source_id: u64,
 }
 
 impl Source {
@@ -131,7 +133,7 @@ impl Source {
             Ok((backup.restore(&target, goal, latest, &*world)?, backup))
         };
         let (restored, backup) = blocking(unpack).await?;
-        let mut staged = Staged { restored, unfinished: 0, missing: None, folder };
+        let mut staged = Staged { restored, unfinished: 0, missing: None, folder, source_id: 0 };
         let local = staged.open(client.world())?;
         let space = Space::new(local.clone(), Arc::clone(client.world()));
         let prepared = staged.prepare(&space, &options).await;
@@ -184,11 +186,14 @@ impl Staged {
         if options.rewinds {
             repair_times(space).await?;
         }
+        self.source_id = tables::remember_id(space).await?;
         tables::update(space, &RESTORE, |it| it.is_held = options.holds).await?;
         // It gets a new id, and so needs a new location. Among the backups of the old store, which may still run or be restored again,
         // nobody could tell which history is the right one.
         let begin_anew = |status: &mut tables::Status| {
-            *status = tables::Status::default();
+            let former = std::mem::take(status);
+            status.lineage = former.lineage;
+            status.is_lineage_partial = former.is_lineage_partial;
             status.good_ms = space.now().0;
         };
         tables::update(space, &STATUS, begin_anew).await?;

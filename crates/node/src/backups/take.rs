@@ -57,6 +57,7 @@ pub(super) async fn begin(space: &Space, archive: &Archive) -> Result<Arc<Genera
     if backed_up > revision {
         // Like a restored store, it has another history from now on, and so gets another id.
         tracing::warn!("this store is an older copy of the one that was backed up");
+        tables::remember_id(space).await?;
         tables::update(space, &STATUS, |status| status.id = 0).await?;
     }
     let id = tables::store_id(space).await?;
@@ -132,6 +133,10 @@ async fn once(
         pins::set(space, &pin, 0, PIN_LIFETIME),
     )
     .await;
+    if pinned.is_ok() {
+        // By the id, the restore of a namespace recognises the backup of another store.
+        drop(within(world, Deadline::after(world, PINNED_WITHIN), tables::store_id(space)).await);
+    }
     let taken = taking.await;
     if taken.is_ok() || pinned.is_ok() {
         pins::remove(space, &pin).await;

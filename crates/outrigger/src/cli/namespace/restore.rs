@@ -7,9 +7,9 @@ use crate::cli::{
     restored::store_failed,
     store::{audit, check_confirmed},
 };
-use outrigger_backups::tables::{self, RESTORE};
+use outrigger_backups::tables::{self, RESTORE, STATUS};
 use outrigger_command::{Context, Outcome, failure::Failure, output};
-use outrigger_keyspace::Space;
+use outrigger_keyspace::{Space, StoreFault};
 use outrigger_namespaces::{
     catalog,
     erasure::UNPACKED_BACKUPS,
@@ -35,6 +35,9 @@ pub(super) struct RestoreArgs {
     /// Confirm that the namespace's present data is replaced.
     #[arg(long)]
     yes: bool,
+    /// Accept a backup that was taken of another store.
+    #[arg(long)]
+    from_other_store: bool,
     /// Unpack the backup below this folder, which needs room for the whole store [default: the data folder].
     #[arg(long, value_name = "DIR")]
     scratch_dir: Option<PathBuf>,
@@ -100,6 +103,17 @@ async fn restore_through(
     if staged.restored.last.revision > store.latest_revision().await.map_err(store_failed)? {
         return Err(unusable().why("it is ahead of this store, so it is a backup of another one"));
     }
+    match provenance(store, staged.source_id).await.map_err(store_failed)? {
+        Provenance::Foreign if !args.from_other_store => {
+            return Err(unusable()
+                .why("it is a backup of another store")
+                .help("check the location; to take that store's data, add --from-other-store"));
+        }
+        Provenance::Unknown => {
+            output::note("there is no record of whether this is a backup of this store")
+        }
+        Provenance::Own | Provenance::Foreign => {}
+    }
     let engine = staged.open(store.world()).map_err(|error| unusable().why(error))?;
     let backup = Space::new(engine.clone(), context.world.clone());
     if catalog::get(&backup, name).await.map_err(store_failed)?.phase() != Phase::Isolated {
@@ -109,8 +123,7 @@ async fn restore_through(
             .help("choose another point with --time"));
     }
     audit(store, "RestoreNamespace", context).await;
-    // Runtimes look for work that waits for an operator only in a store that has this row.
-    tables::update(store, &RESTORE, |_| ()).await.map_err(store_failed)?;
+    mark_restored(store).await.map_err(store_failed)?;
     let left_out =
         transfer::restore(store, &backup, &BLOCKS, name, &mut copy_progress(&*context.world)).await;
     engine.close().await;
@@ -118,4 +131,35 @@ async fn restore_through(
         output::note(&format!("{dataset} is not restored: it fills itself from the other sites"));
     }
     Ok(staged)
+}
+
+/// Whose a backup is.
+enum Provenance {
+    /// This store's, or that of a store from which this one was restored.
+    Own,
+    Foreign,
+    /// A release that records no lineage has restored this store, or the backup has no id.
+    Unknown,
+}
+
+async fn provenance(store: &Space, source_id: u64) -> Result<Provenance, StoreFault> {
+    if source_id == 0 {
+        return Ok(Provenance::Unknown);
+    }
+    let status = tables::read(store, &STATUS).await?.unwrap_or_default();
+    Ok(if status.id == source_id || status.lineage.contains(&source_id) {
+        Provenance::Own
+    } else if status.knows_lineage(tables::read(store, &RESTORE).await?.is_some()) {
+        Provenance::Foreign
+    } else {
+        Provenance::Unknown
+    })
+}
+
+/// Runtimes look for work that waits for an operator only in a store that has the row of a restore.
+async fn mark_restored(store: &Space) -> Result<(), StoreFault> {
+    // With that row and no lineage, the provenance of every foreign backup would be unknown from now on.
+    tables::store_id(store).await?;
+    tables::remember_id(store).await?;
+    tables::update(store, &RESTORE, |_| ()).await.map(drop)
 }
