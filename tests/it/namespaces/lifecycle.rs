@@ -1,8 +1,10 @@
 //! Creating, restoring and deleting a namespace, and removing an app.
 
-use super::{ACCOUNT, Store, append, save, saved, with_space};
+use super::{ACCOUNT, Store, append, command_at, save, saved, with_space};
 use anyhow::Result;
 use futures_util::future::{Either, select};
+use outrigger_events::{AnyBroker, Broker, BrokerSettings, NewMessage, Relay};
+use outrigger_keyspace::{Direction, KeyRange, Level};
 use outrigger_namespaces::transfer;
 use outrigger_node::BLOCKS;
 use outrigger_tests::{
@@ -12,7 +14,7 @@ use outrigger_tests::{
     wait,
 };
 use serde_json::{Value, json};
-use std::pin::pin;
+use std::{pin::pin, time::Duration};
 
 #[test]
 fn a_namespace_takes_its_data_along_and_asks_about_what_is_shared() -> Result<()> {
@@ -237,5 +239,68 @@ fn commands_stay_in_the_namespace_of_the_environment() -> Result<()> {
         assert!(refusal.contains("live/shop"), "{refusal}");
     }
     assert_eq!(live.get("/v1.0/configuration/configstore")?.json()["k"], Value::Null);
+    Ok(())
+}
+
+#[test]
+fn the_backup_of_another_store_is_restored_only_on_request() -> Result<()> {
+    let store = Store::with(&["live"])?;
+    let folder = Folder::new("backups")?;
+    let [own, foreign] = ["own", "foreign"].map(|name| folder.join(name).display().to_string());
+    let other = folder.join("other");
+    command_at(&other, "namespace create live")?;
+    command_at(&other, &format!("backup {foreign}"))?;
+    // A backup that is ahead of the store is refused for that reason.
+    (0..50).try_for_each(|_| save(&store.holder, "k", "1"))?;
+    store.command(&format!("backup {own}"))?;
+    let restored = folder.join("restored");
+    command_at(&restored, &format!("restore {own}"))?;
+
+    let from_foreign = format!("namespace restore live {foreign} --yes");
+    assert!(store.refusal(&from_foreign).contains("--from-other-store"));
+    for data in [store.folder.path(), &*restored] {
+        command_at(data, &format!("namespace restore live {own} --yes"))?;
+        let refusal = command_at(data, &from_foreign).unwrap_err().to_string();
+        assert!(refusal.contains("--from-other-store"), "{refusal}");
+        command_at(data, &format!("{from_foreign} --from-other-store"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_outbox_of_an_app_is_deleted_on_request_and_no_other() -> Result<()> {
+    const APPS: [(&str, &str); 3] = [("default", "shop"), ("default", "bank"), ("trial", "shop")];
+    let store = Store::with(&[])?;
+    store.place("default", Start::sidecar("shop")).ready()?.stop()?;
+    let text_of = |(namespace, id): (&str, &str)| format!("an event of {namespace}/{id}");
+    with_space(store.folder.path(), async |space| {
+        let open = |name: &str| Broker::open(space.clone(), name, BrokerSettings::default());
+        for app @ (namespace, id) in APPS {
+            let broker = open(&Relay::broker_name(namespace, "orders"));
+            let relay =
+                Relay::start(broker.clone(), (id, "news"), AnyBroker::Embedded(open("bus")))?;
+            let events =
+                [None, Some(space.now().plus(Duration::from_secs(3_600)))].map(|not_before| {
+                    NewMessage { data: text_of(app).into(), not_before, ..NewMessage::default() }
+                });
+            let writes = relay.plan(events.into()).await?;
+            drop(relay);
+            broker.close(Duration::ZERO).await;
+            space.write(writes).await?;
+        }
+        Ok(())
+    })?;
+    for (flag, expected) in [("", [2, 2, 2]), ("--delete-outbox", [0, 2, 2])] {
+        store.command(&format!("app delete shop --yes {flag}"))?;
+        let rows = with_space(store.folder.path(), async |space| {
+            let snapshot = space.snapshot(Level::Linearizable).await?;
+            Ok(snapshot.scan(&KeyRange::all(), 1_000, Direction::Forward).await?.entries)
+        })?;
+        let count = |app| {
+            let values = rows.iter().map(|row| String::from_utf8_lossy(&row.value.bytes));
+            values.filter(|value| value.contains(&text_of(app))).count()
+        };
+        assert_eq!(APPS.map(count), expected);
+    }
     Ok(())
 }

@@ -147,7 +147,7 @@ pub use member::{Connection, Peers, serve_member};
 pub use message::{NewMessage, Once, REPEATS};
 pub use ownership::ownership_of_topic;
 pub use pull::{Pulled, Puller};
-pub use relay::{Cipher, CipherError, Relay, StoredIn, forward};
+pub use relay::{Cipher, CipherError, OutboxQueues, Relay, StoredIn, forward};
 pub use replay::{GroupError, Place, Replayed};
 pub use stats::{DispatchStats, GroupStats, TopicStats};
 pub use subscription::{Batch, Left, SubscribeOptions, SubscriptionHandle};

@@ -6,6 +6,7 @@ use crate::{
     tables::{COMMON, prefix_of},
 };
 use outrigger_coordination::Registry;
+use outrigger_events::OutboxQueues;
 use outrigger_kernel::AppName;
 use outrigger_keyspace::{CommitError, Entry, Level, Space, StoreFault, Transaction, Write};
 use outrigger_server::{
@@ -40,6 +41,8 @@ pub struct Removal<'a> {
     other_ids: Vec<String>,
     /// Whether the app has run, and `other_ids` is complete.
     is_certain: bool,
+    /// Those that are deleted too.
+    outboxes: OutboxQueues,
 }
 
 impl<'a> Removal<'a> {
@@ -65,12 +68,31 @@ impl<'a> Removal<'a> {
         let knows_all_apps =
             Registry::knows_all_apps(&*store.snapshot(Level::Linearizable).await?).await?;
         let is_certain = range != COMMON || knows_all_apps && survey.apps().contains(&app);
-        Ok(Self { store, blocks, app, range, survey, other_ids, is_certain })
+        Ok(Self {
+            store,
+            blocks,
+            app,
+            range,
+            survey,
+            other_ids,
+            is_certain,
+            outboxes: OutboxQueues::default(),
+        })
     }
 
     /// Takes the operator's word that what would be [unclear](Fate::Unclear) is this app's alone.
     pub fn assume_sole_owner(&mut self) {
         self.is_certain = true;
+    }
+
+    /// Also deletes the events that the app has committed to its outboxes, and for which other apps may be waiting.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn include_outboxes(&mut self) -> Result<(), StoreFault> {
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
+        self.outboxes = OutboxQueues::of(&*snapshot, self.app).await?;
+        Ok(())
     }
 
     /// The range of the app.
@@ -80,7 +102,10 @@ impl<'a> Removal<'a> {
     }
 
     /// `None` for a row that has nothing to do with the app.
-    fn fate(&self, row: &Ownership) -> Option<Fate> {
+    fn fate(&self, entry: &Entry, row: &Ownership) -> Option<Fate> {
+        if self.outboxes.contains(entry) {
+            return Some(Fate::Deleted);
+        }
         let is_app = |name: &String| AppName::from_storage_name(name) == self.app;
         let by_name = |is_shared| match (is_shared, self.is_certain) {
             (true, _) => Fate::Kept,
@@ -115,7 +140,7 @@ impl<'a> Removal<'a> {
         let mut rows = Rows::of(self.store, self.range, self.blocks).await?;
         while let Some(page) = rows.next_page().await? {
             for (entry, row) in page {
-                let Some(fate) = self.fate(&row) else { continue };
+                let Some(fate) = self.fate(&entry, &row) else { continue };
                 let name = match &row.group {
                     Some(group) => row.dataset.name_of_group(group),
                     None => row.dataset.to_string(),
@@ -131,8 +156,8 @@ impl<'a> Removal<'a> {
     /// # Errors
     /// When the store fails. The removal can be repeated then.
     pub async fn delete(&self) -> Result<(), StoreFault> {
-        delete_rows(self.store, self.range, self.blocks, |_, row| {
-            self.fate(row) == Some(Fate::Deleted)
+        delete_rows(self.store, self.range, self.blocks, |entry, row| {
+            self.fate(entry, row) == Some(Fate::Deleted)
         })
         .await
     }

@@ -11,6 +11,7 @@ use outrigger_command::{
     output,
     target::given_namespace,
 };
+use outrigger_events::Relay;
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE};
 use outrigger_keyspace::Space;
 use outrigger_namespaces::removal::{Fate, Removal};
@@ -40,6 +41,9 @@ struct DeleteArgs {
     /// Also delete what is listed as unclear: no app with this id in another namespace has used the store.
     #[arg(long)]
     sole_owner: bool,
+    /// Also delete the events that wait in its outboxes. They are never published then.
+    #[arg(long)]
+    delete_outbox: bool,
     /// Confirm the deletion.
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
@@ -61,6 +65,16 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
     let mut removal = Removal::prepare(store, &BLOCKS, app).await?;
     if args.sole_owner {
         removal.assume_sole_owner();
+    }
+    if args.delete_outbox {
+        removal.include_outboxes().await.map_err(store_failed)?;
+    } else {
+        let waiting = Relay::waiting(&removal.space(), app.namespace(), app.id()).await;
+        for name in waiting.map_err(store_failed)?.keys() {
+            output::note(&format!(
+                "the events that wait in the outbox of {name} stay: run the app until they are published, or add --delete-outbox"
+            ));
+        }
     }
     let found = removal.list().await.map_err(store_failed)?;
     if found.is_empty() {

@@ -12,6 +12,7 @@
 //! An event whose topic is in the store where it waits needs no relay: one commit moves it there.
 //! The outbox table of a PostgreSQL binding is the user's own: it is an input binding, whose refused rows stay there to be edited.
 
+mod app_queues;
 mod batches;
 mod cipher;
 mod encrypted;
@@ -19,6 +20,7 @@ mod outbox;
 mod outgoing;
 mod refusals;
 
+pub use app_queues::OutboxQueues;
 pub use batches::forward;
 pub use cipher::{Cipher, CipherError};
 pub(crate) use outbox::OUTBOX;

@@ -13,7 +13,10 @@
 //! Each app has a topic of ours, its *queue*, for each topic that it has published to. The name of the queue is stored.
 //! For the first app it is that of the other topic, where releases without stored names have left their messages.
 
-use super::cipher::{self, Cipher};
+use super::{
+    OutboxQueues,
+    cipher::{self, Cipher},
+};
 use crate::{
     AnyBroker, Batch, Broker, Consumer, Delivery, IllegalName, NewMessage, PublishError,
     StoreError, StoredIn, SubscribeError, SubscribeOptions, Verdict,
@@ -23,11 +26,11 @@ use crate::{
     tables::{RELAY_QUEUES, RelayQueue},
 };
 use futures_util::future::join_all;
-use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, Wall, within};
+use outrigger_kernel::{AppName, BoxFuture, Deadline, TaskHandle, Wall, within};
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_resilience::Backoff;
 use outrigger_server::{Waits, storage_name};
-use outrigger_work::{RETRY_DELAY, Row, Scan, until_done};
+use outrigger_work::{RETRY_DELAY, until_done};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -222,15 +225,12 @@ impl Relay {
     ) -> Result<BTreeMap<String, Waits>, StoreFault> {
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let start = Self::broker_name(namespace, "");
-        let mut queues = Scan::new(&*snapshot, &RELAY_QUEUES, RELAY_QUEUES.range(&()));
+        let queues = OutboxQueues::of(&*snapshot, AppName::new(namespace, app)).await?;
         let mut found = BTreeMap::new();
-        while let Some(Row { key: (broker, _, owner), value: queue, .. }) = queues.next().await? {
+        for (broker, queue) in queues.0 {
             let Some(store) = broker.strip_prefix(&start) else { continue };
-            if owner != app || store.contains('/') {
-                continue;
-            }
             let groups = survey::groups(&*snapshot, Some(&broker)).await?;
-            if let Some(group) = groups.iter().find(|group| group.topic == queue.topic)
+            if let Some(group) = groups.iter().find(|group| group.topic == queue)
                 && let Some(oldest) = group.oldest_event(&*snapshot).await?
             {
                 found.insert(store.to_owned(), Waits::Since(oldest));
