@@ -62,6 +62,7 @@ pub(super) async fn run(args: &CreateArgs, store: &Space, context: &Context) -> 
     let plan = Plan::make(store, &BLOCKS, name, &choices).await?;
     show(&plan, format);
     plan.check()?;
+    note_split_topics(&plan, name);
     if args.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
@@ -87,6 +88,18 @@ impl CreateArgs {
                 .extend(patterns.iter().map(|it| Choice { pattern: it.trim().to_owned(), action }));
         }
         choices
+    }
+}
+
+/// The grant is left to the operator, who alone knows which side publishes, and whether the other may read that.
+fn note_split_topics(plan: &Plan, name: &str) {
+    for (dataset, (_, action)) in &plan.datasets {
+        if dataset.kind == "topic" && *action == Action::Copy {
+            let topic = &dataset.name;
+            output::note(&format!(
+                "new events of {topic} will stay on their own side. To share them, keep its publishers stopped from before the creation until `outrigger namespace grant default --to {name} --topic {topic}`, or the reverse grant, has run"
+            ));
+        }
     }
 }
 
