@@ -111,6 +111,22 @@ fn a_saga_with_former_names_handles_each_event_of_its_backlog_once() -> Result<(
 }
 
 #[test]
+fn former_names_that_are_added_late_repeat_no_event() -> Result<()> {
+    let app = services()?;
+    let data = Folder::new("renames")?;
+    for (order, name, former_names) in [(1, "a", ""), (2, "b", ""), (3, "b", "a")] {
+        let start = Start::sidecar("shop").app_port(app.port).data(data.path()).components();
+        let mut node = start.resource("saga.yaml", &triggered(name, former_names)).ready()?;
+        accepted(&node, "/v1.0/publish/pubsub/orders?metadata.partitionKey=k", &json!(order))?;
+        wait::eventually(name, || app.bodies("/do/order").contains(&json!(order)).then_some(()));
+        let listed = node.get("/v1.0-alpha1/workflows?name=b")?.json();
+        assert_eq!(listed["workflows"].as_array().map(Vec::len), Some(order - 1), "{listed}");
+        node.stop()?;
+    }
+    Ok(())
+}
+
+#[test]
 fn two_sagas_cannot_share_a_trigger_through_a_former_name() -> Result<()> {
     let both = [triggered("a", ""), triggered("b", "a")].join("\n---\n");
     let mut node = Start::sidecar("shop").components().resource("sagas.yaml", &both).launch()?;

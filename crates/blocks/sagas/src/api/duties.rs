@@ -48,9 +48,9 @@ impl TriggerNames {
         }
     }
 
-    /// Whether the saga or workflow has this name, or has had it.
-    pub(super) fn include(&self, name: &str) -> bool {
-        self.current == name || self.former.iter().any(|former| former == name)
+    /// All names of the saga or workflow, the oldest first.
+    pub(super) fn all(&self) -> impl Iterator<Item = &String> {
+        self.former.iter().chain([&self.current])
     }
 }
 

@@ -35,11 +35,7 @@ impl StreamEvent {
         input: &Json,
         mut tags: BTreeMap<String, String>,
     ) -> Result<(), Fault> {
-        let own_id = format!(
-            "{}-{}",
-            names.original,
-            short_hash([usual_id.as_bytes(), self.stream.as_bytes()])
-        );
+        let own_id = self.own_id(&names.original, &usual_id);
         // This comes first, because a purge may have freed the usual id since.
         if find(host, &own_id).await?.is_some() {
             return Ok(());
@@ -52,8 +48,13 @@ impl StreamEvent {
         }
     }
 
+    /// The id of its instance if an event of another stream has the usual one.
+    pub(super) fn own_id(&self, name: &str, usual_id: &str) -> String {
+        format!("{name}-{}", short_hash([usual_id.as_bytes(), self.stream.as_bytes()]))
+    }
+
     /// Whether `found`, which has the usual id, is the instance of this event.
-    fn has_started(&self, found: &Found, input: &Json) -> bool {
+    pub(super) fn has_started(&self, found: &Found, input: &Json) -> bool {
         if let Some(stream) = found.instance.tags.get(STREAM_TAG) {
             return *stream == self.stream;
         }

@@ -250,9 +250,9 @@ impl Reader {
             None
         };
         let parts = [identity.topic, identity.source, identity.id, names.suffix.clone()];
-        let default_id = || {
-            Ok(format!("{}-{}", names.original, short_hash(parts.each_ref().map(String::as_bytes))))
-        };
+        let hash = short_hash(parts.each_ref().map(String::as_bytes));
+        let default_id = || Ok(format!("{}-{hash}", names.original));
+        let has_default_id = id.is_none();
         let id = id.as_ref().map_or_else(default_id, |id| id.text(&scope));
         let input =
             input.as_ref().map_or_else(|| Ok(event["data"].clone()), |input| input.value(&scope));
@@ -270,11 +270,19 @@ impl Reader {
             host.settings.sampling_rate.get(),
         );
         let tags = tags_of(&event);
-        let started = match of_stream {
-            Some(event) => Box::pin(event.start(host, &trace, (names, id), &input, tags)).await,
-            None => start(host, &trace, (names, id), &input, tags).await.map(drop),
+        let starting = async {
+            if has_default_id
+                && has_started_under_later_name(host, names, &hash, of_stream.as_ref(), &input)
+                    .await?
+            {
+                return Ok(());
+            }
+            match &of_stream {
+                Some(event) => Box::pin(event.start(host, &trace, (names, id), &input, tags)).await,
+                None => start(host, &trace, (names, id), &input, tags).await.map(drop),
+            }
         };
-        match started {
+        match Box::pin(starting).await {
             Ok(()) => Verdict::Ack,
             Err(fault) if fault.is_refusal() => unusable(fault.message().to_owned()),
             // Like an app that is down, a store that is down must not use up the retries of the event.
@@ -285,6 +293,30 @@ impl Reader {
             Err(fault) => Verdict::retry(fault.message()),
         }
     }
+}
+
+/// Whether the event with this `hash` has started an instance while the saga had a new name and no `formerNames` yet.
+async fn has_started_under_later_name(
+    host: &Host,
+    names: &TriggerNames,
+    hash: &str,
+    of_stream: Option<&StreamEvent>,
+    input: &Json,
+) -> Result<bool, Fault> {
+    for name in names.all().skip(1) {
+        let id = format!("{name}-{hash}");
+        if let Some(found) = find(host, &id).await?
+            && of_stream.is_none_or(|event| event.has_started(&found, input))
+        {
+            return Ok(true);
+        }
+        if let Some(event) = of_stream
+            && find(host, &event.own_id(name, &id)).await?.is_some()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The tags by which an instance names the event that has started it.
@@ -324,7 +356,7 @@ pub(super) async fn start(
     match api::start_once((host, trace), &workflows, None, start).await {
         Ok(_) => Ok(Started::Now),
         Err(fault) if fault.http() == http::StatusCode::CONFLICT => match find(host, &id).await? {
-            Some(Found { instance, .. }) if !names.include(&instance.name) => {
+            Some(Found { instance, .. }) if names.all().all(|name| *name != instance.name) => {
                 Err(malformed(&format!("the id {id} belongs to an instance of {}", instance.name)))
             }
             earlier => Ok(Started::Before(earlier.map(Box::new))),
