@@ -82,8 +82,13 @@ pub(super) async fn external(
         }
     }
     for address in topics.keys() {
-        // Events that were found may still be drained, for which the app has to run.
-        if !matches!(found.get(address), Some(Waits::Since(_))) {
+        // The app has to run to drain the events that were found, or to repeat a search that has failed.
+        let needs_app = match found.get(address) {
+            Some(Waits::Since(_)) => true,
+            Some(Waits::Perhaps) => stores.contains_key(&address.1),
+            _ => false,
+        };
+        if !needs_app {
             let (name, place) = address.clone();
             stop_counting(space, &(host.storage_name(), name, place), deadline).await;
         }

@@ -94,9 +94,10 @@ impl Shared {
         OPEN_OUTBOXES.key(&(app, self.component.clone(), place_of(&*self.store)))
     }
 
-    fn put_row(&self, space: &Space, topic: &str, attended_for: Duration) -> Write {
+    /// The outbox counts as unattended after `attended_for`, or never.
+    fn put_row(&self, space: &Space, topic: &str, attended_for: Option<Duration>) -> Write {
         let now = space.now();
-        let attended_until_ms = Some(now.plus(attended_for).0);
+        let attended_until_ms = attended_for.map(|duration| now.plus(duration).0);
         Write::Put {
             key: self.row(),
             value: OpenOutbox { topic: topic.to_owned(), attended_until_ms }.encode_record(),
@@ -106,7 +107,7 @@ impl Shared {
 
     pub(super) async fn stay_registered(&self, topic: &str) -> Infallible {
         let space = self.registry.wait().await;
-        let put = || space.write(vec![self.put_row(space, topic, ATTENDED_FOR)]);
+        let put = || space.write(vec![self.put_row(space, topic, Some(ATTENDED_FOR))]);
         let mut intervals = INTERVALS;
         loop {
             until_done(&*self.world, "outbox registry", put).await;
@@ -117,15 +118,24 @@ impl Shared {
     /// This was the last publisher, and it has left no record.
     pub(super) async fn unregister(&self) {
         let Some(space) = self.registry.get() else { return };
-        let delete = space.write(vec![Write::Delete { key: self.row() }]);
+        let delete = |tx: Tx| async move {
+            let Some(stored) = tx.get_raw(&self.row()).await? else { return Ok(()) };
+            let row = OpenOutbox::decode_record(stored.bytes)?;
+            // Another publisher may just have left records, of which this one has not heard.
+            if row.attended_until_ms.is_none_or(|end| end > space.now().0) {
+                tx.write(Write::Delete { key: self.row() });
+            }
+            Ok::<_, TransactError<StoreFault>>(())
+        };
+        let deadline = Deadline::after(&*self.world, CLOSED_WITHIN);
         // If this fails, the row only causes a search, a warning or a needless start.
-        drop(within(&*self.world, Deadline::after(&*self.world, CLOSED_WITHIN), delete).await);
+        drop(within(&*self.world, deadline, space.transact(deadline, delete)).await);
     }
 
     /// This publisher may have left records. One that goes on corrects the row with its next write.
-    pub(super) async fn register_as_unattended(&self, topic: &str) {
+    pub(super) async fn register_at_close(&self, topic: &str, attended_for: Option<Duration>) {
         let Some(space) = self.registry.get() else { return };
-        let put = space.write(vec![self.put_row(space, topic, Duration::ZERO)]);
+        let put = space.write(vec![self.put_row(space, topic, attended_for)]);
         // If this fails, it is noticed as late as a crash.
         drop(within(&*self.world, Deadline::after(&*self.world, CLOSED_WITHIN), put).await);
     }

@@ -65,6 +65,14 @@ struct Task<'a> {
 /// The publisher is closing, and does not wait for a failure to end.
 struct GaveUp;
 
+/// What a publisher may leave in the store when it closes.
+enum Remainder {
+    Nothing,
+    Records,
+    /// Records that no other publisher can find, since the store permits no scan.
+    UnlistedRecords,
+}
+
 /// Runs until the publisher is closed.
 pub(super) async fn run(
     shared: Arc<Shared>,
@@ -78,22 +86,23 @@ pub(super) async fn run(
     {
         return;
     }
-    let is_drained = tokio::select! {
+    let remainder = tokio::select! {
         biased;
         never = shared.watch_shards() => match never {},
         never = shared.stay_registered(&topic) => match never {},
-        is_drained = publish_until_closed(&shared, broker, &topic) => is_drained,
+        remainder = publish_until_closed(&shared, broker, &topic) => remainder,
     };
     let was_last = shared.leave().await;
-    if !is_drained {
-        shared.register_as_unattended(&topic).await;
-    } else if was_last {
-        shared.unregister().await;
+    match remainder {
+        Remainder::Nothing if was_last => shared.unregister().await,
+        Remainder::Nothing => {}
+        Remainder::Records => shared.register_at_close(&topic, Some(Duration::ZERO)).await,
+        // Starting the app would not publish them.
+        Remainder::UnlistedRecords => shared.register_at_close(&topic, None).await,
     }
 }
 
-/// Returns whether it knows of no record that is left.
-async fn publish_until_closed(shared: &Shared, broker: AnyBroker, topic: &str) -> bool {
+async fn publish_until_closed(shared: &Shared, broker: AnyBroker, topic: &str) -> Remainder {
     loop {
         let mut task = Task {
             shared,
@@ -112,7 +121,11 @@ async fn publish_until_closed(shared: &Shared, broker: AnyBroker, topic: &str) -
         tokio::select! {
             biased;
             () = shared.stay_member() => *shared.backlog() = Backlog::new(&*shared.world),
-            ended = task.work() => return ended.is_ok() && task.is_drained(),
+            ended = task.work() => return match ended {
+                Ok(()) if task.is_drained() => Remainder::Nothing,
+                _ if task.may_scan => Remainder::Records,
+                _ => Remainder::UnlistedRecords,
+            },
         }
     }
 }

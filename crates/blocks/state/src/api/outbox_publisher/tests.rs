@@ -483,3 +483,23 @@ async fn an_outbox_is_unattended_only_if_its_publisher_may_have_left_events() {
     stop_counting(space, &key, soon()).await;
     assert_eq!(unattended_after(0).await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn events_that_one_of_two_stopping_publishers_leaves_count_if_they_can_be_found() {
+    for (can_list, expected) in [(true, 1), (false, 0)] {
+        let systems = Systems::new(0);
+        let space = systems.store.space();
+        let (idle, _) = systems.start(can_list);
+        let (failing, _) = systems.start(can_list);
+        idle.register_in(space);
+        failing.register_in(space);
+        systems.world.sleep(Duration::from_secs(100)).await;
+        *systems.refused.lock().unwrap() = "paid";
+        systems.commit(&failing, ("k", "paid"), true).await;
+        systems.world.sleep(Duration::from_secs(1)).await;
+        failing.close().await;
+        idle.close().await;
+        let app = outrigger_server::storage_name("", "app");
+        assert_eq!(unattended_outboxes(space, &app).await.unwrap(), expected, "{can_list}");
+    }
+}
