@@ -174,6 +174,9 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
         &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits, "unfinished": unfinished, "missing": missing, "hosts": hosts }),
     );
     note_remains(unfinished, missing.as_deref());
+    if choice.revoke_hosts {
+        output::note("the tokens of all hosts are revoked: make new ones with --host");
+    }
     if !hosts.is_empty() {
         output::note(&format!(
             "warning: the tokens of these hosts are valid, even if they were revoked after the backup: {}; \
