@@ -47,15 +47,15 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
         }
         // Consumer groups and the ids of instances are made of these names.
         let names = own.triggers.iter().map(|(name, _)| match &**name {
-            "" => own.original_name().to_owned(),
-            name => format!("{}--{name}", own.original_name()),
+            "" => head.name.clone(),
+            name => format!("{}--{name}", head.name),
         });
         let is_taken =
             |name: &String| triggers.get(name).is_some_and(|heads| heads.iter().any(is_near));
         if let Some(name) = names.clone().find(is_taken) {
             let message = format!("a trigger of another saga or workflow is called {name} too");
             let issue = Issue::error(codes::DUPLICATE_NAME, origin.clone(), message);
-            issues.push(issue.remedy("Give one of the two another `name`. After a rename with `formerNames`, remove the old document."));
+            issues.push(issue.remedy("Give one of the two another `name`."));
             return false;
         }
         names.for_each(|name| triggers.entry(name).or_default().push(head.clone()));

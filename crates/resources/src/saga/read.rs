@@ -40,25 +40,7 @@ fn renamed_note(former: &str) -> String {
     format!("outrigger.dev/renamed-{former}")
 }
 
-/// The same for an entry of `formerNames`.
-fn former_name_note(index: usize) -> String {
-    format!("outrigger.dev/former-name-{index}")
-}
-
 impl WorkflowResource {
-    /// `formerNames`: what the saga or workflow was called before, the oldest name first.
-    pub fn former_names(&self) -> impl Iterator<Item = &str> {
-        (0..)
-            .map_while(|index| self.head.annotations.get(&former_name_note(index)))
-            .map(String::as_str)
-    }
-
-    /// Its first name, of which the consumer groups, schedules and instance ids of its triggers are made.
-    #[must_use]
-    pub fn original_name(&self) -> &str {
-        self.former_names().next().unwrap_or(&self.head.name)
-    }
-
     /// What `renamed` says that the app or the component `former` is called now.
     #[must_use]
     pub fn new_name(&self, former: &str) -> Option<&str> {
@@ -110,17 +92,6 @@ impl WorkflowResource {
         let renamed = spec.text_map(report, "renamed").unwrap_or_default();
         head.annotations
             .extend(renamed.into_iter().map(|(former, new)| (renamed_note(&former), new)));
-        let former_names = spec.texts(report, "formerNames").unwrap_or_default();
-        for (index, name) in former_names.into_iter().enumerate() {
-            if name.is_empty() {
-                report.error(
-                    codes::BAD_NAME,
-                    spec.position_of("formerNames"),
-                    "a former name is empty",
-                );
-            }
-            head.annotations.insert(former_name_note(index), name);
-        }
         spec.finish(report);
         Some(Self { head, triggers, announce, saga })
     }

@@ -5,7 +5,7 @@ use crate::Sagas;
 use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::Space;
-use outrigger_resources::saga::{TopicName, Trigger, WorkflowResource};
+use outrigger_resources::saga::{TopicName, Trigger};
 use outrigger_server::{Host, calls::presence};
 use outrigger_workflow::{Destination, Workflows};
 use std::{
@@ -22,36 +22,14 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// What one task serves.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Duty {
-    Trigger { names: TriggerNames, trigger: Box<Trigger>, reads_history: bool },
+    /// A trigger of the saga or workflow `name`. `suffix` is empty, or `--` and the trigger's own name.
+    Trigger {
+        name: String,
+        suffix: String,
+        trigger: Box<Trigger>,
+        reads_history: bool,
+    },
     Replies(TopicName),
-}
-
-/// The names of a trigger, and of the saga or workflow that it starts.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct TriggerNames {
-    /// What the saga or workflow is called.
-    pub(super) current: String,
-    /// Its first name. Consumer groups, schedules and instance ids are made of this, so that a rename skips and repeats nothing.
-    pub(super) original: String,
-    former: Vec<String>,
-    /// Empty, or `--` and the trigger's own name.
-    pub(super) suffix: String,
-}
-
-impl TriggerNames {
-    fn new(document: &WorkflowResource, trigger: &str) -> Self {
-        Self {
-            current: document.head.name.clone(),
-            original: document.original_name().to_owned(),
-            former: document.former_names().map(str::to_owned).collect(),
-            suffix: if trigger.is_empty() { String::new() } else { format!("--{trigger}") },
-        }
-    }
-
-    /// All names of the saga or workflow, the oldest first.
-    pub(super) fn all(&self) -> impl Iterator<Item = &String> {
-        self.former.iter().chain([&self.current])
-    }
 }
 
 /// The stages of a task.
@@ -150,7 +128,8 @@ impl Duties {
         for document in documents {
             duties.extend(document.triggers.iter().enumerate().map(|(index, (own, trigger))| {
                 Duty::Trigger {
-                    names: TriggerNames::new(document, own),
+                    name: document.head.name.clone(),
+                    suffix: if own.is_empty() { String::new() } else { format!("--{own}") },
                     trigger: trigger.clone().into(),
                     reads_history: document.reads_history(index),
                 }
@@ -179,7 +158,7 @@ impl Duties {
                     .iter()
                     .any(|it| it.head.name == *name && it.saga.is_some())
             };
-            let is_early = matches!(&duty, Duty::Trigger { names, .. } if is_saga(&names.current) && !self.versions.borrow().contains_key(&names.current));
+            let is_early = matches!(&duty, Duty::Trigger { name, .. } if is_saga(name) && !self.versions.borrow().contains_key(name));
             if is_early || running.iter().any(|(known, _)| *known == duty) {
                 continue;
             }
@@ -245,8 +224,10 @@ async fn run_unless_on_standby(host: &Arc<Host>, space: &Space, duty: &Duty, sta
 
 async fn run_trigger(host: &Arc<Host>, space: &Space, duty: &Duty, stages: &Stages) {
     match duty {
-        Duty::Trigger { names, trigger, .. } if matches!(**trigger, Trigger::Schedule { .. }) => {
-            let running = schedules::run((host, space), names, trigger, &stages.ready);
+        Duty::Trigger { name, suffix, trigger, .. }
+            if matches!(**trigger, Trigger::Schedule { .. }) =>
+        {
+            let running = schedules::run((host, space), (name, suffix), trigger, &stages.ready);
             stages.stop.run_until_cancelled(Box::pin(running)).await;
         }
         _ => topics::run(host, duty, stages).await,

@@ -2,7 +2,7 @@
 //! so each time starts one. Of the times at which no runtime ran, the first is made up for.
 
 use super::{
-    duties::{Duties, Duty, TriggerNames},
+    duties::{Duties, Duty},
     topics::start,
 };
 use crate::tables::{Due, SCHEDULES};
@@ -27,8 +27,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// How long after its time the schedule of another version of the app is taken as removed.
 const ORPHANED_AFTER: Duration = Duration::from_secs(5);
 
-fn row_of(host: &Host, names: &TriggerNames, text: &str) -> (String, String, String) {
-    (host.storage_name(), names.original.clone(), format!("{text}{}", names.suffix))
+fn row_of(host: &Host, (name, suffix): (&str, &str), text: &str) -> (String, String, String) {
+    (host.storage_name(), name.to_owned(), format!("{text}{suffix}"))
 }
 
 /// Deletes the times of schedules that have been removed, so that none is made up for if its schedule comes back.
@@ -41,10 +41,10 @@ pub(super) async fn sweep(host: Arc<Host>, space: Space) {
             let snapshot = space.snapshot(Level::Linearizable).await?;
             let mut rows = Scan::new(&*snapshot, &SCHEDULES, all.clone()).rows().await?;
             for duty in duties.wanted(&host) {
-                if let Duty::Trigger { names, trigger, .. } = duty
+                if let Duty::Trigger { name, suffix, trigger, .. } = duty
                     && let Trigger::Schedule { schedule, .. } = *trigger
                 {
-                    rows.retain(|row| row.key != row_of(&host, &names, &schedule));
+                    rows.retain(|row| row.key != row_of(&host, (&name, &suffix), &schedule));
                 }
             }
             let end = |due: Due| Wall(due.at_ms).plus(ORPHANED_AFTER);
@@ -68,13 +68,13 @@ pub(super) async fn sweep(host: Arc<Host>, space: Space) {
 
 pub(super) async fn run(
     (host, space): (&Host, &Space),
-    names: &TriggerNames,
+    (name, suffix): (&str, &str),
     trigger: &Trigger,
     ready: &CancellationToken,
 ) {
     let Trigger::Schedule { schedule: text, input } = trigger else { return };
     let (Ok(schedule), world) = (Schedule::parse(text), &*host.world) else { return };
-    let (key, schedule) = (&row_of(host, names, text), &schedule);
+    let (key, schedule) = (&row_of(host, (name, suffix), text), &schedule);
     let (mut started, mut problem) = (None, None);
     loop {
         let advance = |tx: Tx| async move {
@@ -111,19 +111,19 @@ pub(super) async fn run(
             rfc3339(Wall(due.0 - due.0 % 1_000)),
             Trace::root(world, host.settings.sampling_rate.get()),
         );
-        let id = format!("{}-{}{}", names.original, time.replace(['-', ':'], ""), names.suffix);
+        let id = format!("{name}-{}{suffix}", time.replace(['-', ':'], ""));
         let starting = async {
             let input = input
                 .as_ref()
                 .map_or(Ok(Json::NULL), |it| it.value(&json!({ "time": time }).into()))?;
-            start(host, &trace, (names, id), &input, Default::default())
+            start(host, &trace, (name, id), &input, Default::default())
                 .await
                 .map_err(|fault| fault.message().to_owned())
         };
         match starting.await {
             Ok(_) => (started, problem) = (Some(due), None),
             Err(why) => {
-                let what = format!("the schedule of {} cannot start an instance", names.current);
+                let what = format!("the schedule of {name} cannot start an instance");
                 let listed =
                     ListedProblem::new(Severity::Error, "trigger-not-served", &key.0, what)
                         .since(due);

@@ -4,10 +4,7 @@
 //! so an event that is delivered again during an upgrade starts nothing. The instance has its stream as a tag. An event of another
 //! stream that finds the usual id taken gets one that includes its stream.
 
-use super::{
-    duties::TriggerNames,
-    topics::{Started, find, start},
-};
+use super::topics::{Started, find, start};
 use crate::engine::short_hash;
 use outrigger_kernel::Wall;
 use outrigger_resources::json::Json;
@@ -26,35 +23,31 @@ pub(super) struct StreamEvent {
 }
 
 impl StreamEvent {
-    /// Starts its instance, unless it has one.
+    /// Starts its instance of the saga or workflow `name`, unless it has one.
     pub(super) async fn start(
         &self,
         host: &Host,
         trace: &Trace,
-        (names, usual_id): (&TriggerNames, String),
+        (name, usual_id): (&str, String),
         input: &Json,
         mut tags: BTreeMap<String, String>,
     ) -> Result<(), Fault> {
-        let own_id = self.own_id(&names.original, &usual_id);
+        let own_id =
+            format!("{name}-{}", short_hash([usual_id.as_bytes(), self.stream.as_bytes()]));
         // This comes first, because a purge may have freed the usual id since.
         if find(host, &own_id).await?.is_some() {
             return Ok(());
         }
         tags.insert(STREAM_TAG.to_owned(), self.stream.clone());
-        match start(host, trace, (names, usual_id), input, tags.clone()).await? {
+        match start(host, trace, (name, usual_id), input, tags.clone()).await? {
             Started::Now => Ok(()),
             Started::Before(Some(found)) if self.has_started(&found, input) => Ok(()),
-            Started::Before(_) => start(host, trace, (names, own_id), input, tags).await.map(drop),
+            Started::Before(_) => start(host, trace, (name, own_id), input, tags).await.map(drop),
         }
     }
 
-    /// The id of its instance if an event of another stream has the usual one.
-    pub(super) fn own_id(&self, name: &str, usual_id: &str) -> String {
-        format!("{name}-{}", short_hash([usual_id.as_bytes(), self.stream.as_bytes()]))
-    }
-
     /// Whether `found`, which has the usual id, is the instance of this event.
-    pub(super) fn has_started(&self, found: &Found, input: &Json) -> bool {
+    fn has_started(&self, found: &Found, input: &Json) -> bool {
         if let Some(stream) = found.instance.tags.get(STREAM_TAG) {
             return *stream == self.stream;
         }

@@ -1,7 +1,7 @@
 //! Reads a topic for the runtime itself: its events start instances, or are replies to the events of sagas.
 
 use super::{
-    duties::{Duties, Duty, Stages, TriggerNames},
+    duties::{Duties, Duty, Stages},
     stream_events::StreamEvent,
 };
 use crate::{EXTENSION, engine::short_hash};
@@ -45,9 +45,9 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
             None => (topic, "saga-replies".to_owned(), None),
             Some(namespace) => (topic, format!("{namespace}--saga-replies"), None),
         },
-        Duty::Trigger { names, trigger, .. } => {
+        Duty::Trigger { name, suffix, trigger, .. } => {
             let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
-            (topic, format!("{}{}", names.original, names.suffix), dead_letter_topic.clone())
+            (topic, format!("{name}{suffix}"), dead_letter_topic.clone())
         }
     };
     let Some(mut reloads) = Duties::of(host).map(|it| it.versions.subscribe()) else { return };
@@ -172,8 +172,8 @@ impl Consumer for Reader {
             match &self.duty {
                 _ if self.stop.is_cancelled() => Verdict::Release,
                 Duty::Replies(_) => self.reply(&event).await,
-                Duty::Trigger { names, trigger, .. } => {
-                    self.start(names, trigger, event, delivery.published_at).await
+                Duty::Trigger { name, suffix, trigger, .. } => {
+                    self.start((name, suffix), trigger, event, delivery.published_at).await
                 }
             }
         })))
@@ -219,7 +219,7 @@ impl Reader {
 
     async fn start(
         &self,
-        names: &TriggerNames,
+        (name, suffix): (&str, &str),
         trigger: &Trigger,
         event: Json,
         published_at: Wall,
@@ -249,10 +249,9 @@ impl Reader {
         } else {
             None
         };
-        let parts = [identity.topic, identity.source, identity.id, names.suffix.clone()];
-        let hash = short_hash(parts.each_ref().map(String::as_bytes));
-        let default_id = || Ok(format!("{}-{hash}", names.original));
-        let has_default_id = id.is_none();
+        let parts = [identity.topic, identity.source, identity.id, suffix.to_owned()];
+        let default_id =
+            || Ok(format!("{name}-{}", short_hash(parts.each_ref().map(String::as_bytes))));
         let id = id.as_ref().map_or_else(default_id, |id| id.text(&scope));
         let input =
             input.as_ref().map_or_else(|| Ok(event["data"].clone()), |input| input.value(&scope));
@@ -270,19 +269,11 @@ impl Reader {
             host.settings.sampling_rate.get(),
         );
         let tags = tags_of(&event);
-        let starting = async {
-            if has_default_id
-                && has_started_under_later_name(host, names, &hash, of_stream.as_ref(), &input)
-                    .await?
-            {
-                return Ok(());
-            }
-            match &of_stream {
-                Some(event) => Box::pin(event.start(host, &trace, (names, id), &input, tags)).await,
-                None => start(host, &trace, (names, id), &input, tags).await.map(drop),
-            }
+        let started = match of_stream {
+            Some(event) => Box::pin(event.start(host, &trace, (name, id), &input, tags)).await,
+            None => start(host, &trace, (name, id), &input, tags).await.map(drop),
         };
-        match Box::pin(starting).await {
+        match started {
             Ok(()) => Verdict::Ack,
             Err(fault) if fault.is_refusal() => unusable(fault.message().to_owned()),
             // Like an app that is down, a store that is down must not use up the retries of the event.
@@ -293,30 +284,6 @@ impl Reader {
             Err(fault) => Verdict::retry(fault.message()),
         }
     }
-}
-
-/// Whether the event with this `hash` has started an instance while the saga had a new name and no `formerNames` yet.
-async fn has_started_under_later_name(
-    host: &Host,
-    names: &TriggerNames,
-    hash: &str,
-    of_stream: Option<&StreamEvent>,
-    input: &Json,
-) -> Result<bool, Fault> {
-    for name in names.all().skip(1) {
-        let id = format!("{name}-{hash}");
-        if let Some(found) = find(host, &id).await?
-            && of_stream.is_none_or(|event| event.has_started(&found, input))
-        {
-            return Ok(true);
-        }
-        if let Some(event) = of_stream
-            && find(host, &event.own_id(name, &id)).await?.is_some()
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// The tags by which an instance names the event that has started it.
@@ -340,13 +307,13 @@ pub(super) enum Started {
 pub(super) async fn start(
     host: &Host,
     trace: &Trace,
-    (names, id): (&TriggerNames, String),
+    (name, id): (&str, String),
     input: &Json,
     tags: BTreeMap<String, String>,
 ) -> Result<Started, Fault> {
     let start = Start {
         id: id.clone(),
-        name: names.current.clone(),
+        name: name.to_owned(),
         input: (!input.is_null()).then(|| input.to_string()),
         tags,
         is_unique: true,
@@ -356,7 +323,7 @@ pub(super) async fn start(
     match api::start_once((host, trace), &workflows, None, start).await {
         Ok(_) => Ok(Started::Now),
         Err(fault) if fault.http() == http::StatusCode::CONFLICT => match find(host, &id).await? {
-            Some(Found { instance, .. }) if names.all().all(|name| *name != instance.name) => {
+            Some(Found { instance, .. }) if instance.name != name => {
                 Err(malformed(&format!("the id {id} belongs to an instance of {}", instance.name)))
             }
             earlier => Ok(Started::Before(earlier.map(Box::new))),
