@@ -102,7 +102,7 @@ pub(crate) struct Flushing {}
 pub(crate) struct OpenOutbox {
     #[prost(string, tag = "1")]
     pub(crate) topic: String,
-    /// Until when a publisher is taken to run; none in the rows of releases that did not say.
+    /// Until when a publisher is taken to run; after that, the outbox counts as backlog. Without it, it never counts.
     #[prost(uint64, optional, tag = "2")]
     pub(crate) attended_until_ms: Option<u64>,
 }

@@ -84,7 +84,7 @@ pub(super) async fn external(
     for address in topics.keys() {
         // The app has to run to drain the events that were found, or to repeat a search that has failed.
         let needs_app = match found.get(address) {
-            Some(Waits::Since(_)) => true,
+            Some(Waits::Since(_) | Waits::Elsewhere) => true,
             Some(Waits::Perhaps) => stores.contains_key(&address.1),
             _ => false,
         };
