@@ -83,7 +83,11 @@ impl Ledger {
     }
 
     /// Queues the copies of the chosen messages. A message whose value is missing from `values` stays in the log.
-    pub(crate) fn spill(&mut self, values: Vec<Option<Bytes>>) {
+    pub(crate) fn spill(&mut self, mut values: Vec<Option<Bytes>>) {
+        // While they were read, a full store has refused to park a failed message. They would overtake it after a restart.
+        if self.deferred.0 > 0 {
+            values.clear();
+        }
         let mut values = values.into_iter();
         for (mut message, bytes) in std::mem::take(&mut self.spill.reading) {
             let Some(value) = values.next() else {

@@ -417,6 +417,12 @@ fn histories_are_in_order_and_whole() {
 }
 
 #[test]
+fn nothing_is_spilled_past_a_failed_message_that_a_full_store_has_refused() {
+    // In this history, the refusal comes while the later messages are read for the spill.
+    assert_eq!(play(172, false), Vec::<String>::new());
+}
+
+#[test]
 fn planted_bugs_are_found() {
     for bug in [Bug::Overtake, Bug::ForgetFailed] {
         PLANTED.set(Some(bug));
