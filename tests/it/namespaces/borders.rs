@@ -286,34 +286,76 @@ fn a_runtime_that_ignores_the_isolation_of_its_namespace_is_refused() -> Result<
 }
 
 #[test]
-fn what_a_grant_cannot_copy_is_a_bad_request() -> Result<()> {
+fn a_topic_that_receives_copies_refuses_streams() -> Result<()> {
     let store = Store::with(&["live"])?;
+    for (own, other) in [("live", "default"), ("default", "live")] {
+        store.command(&format!("namespace grant {other} --to {own} --topic ledger/accounts"))?;
+        let node = store.place(own, with_streams(Start::sidecar("shop"))).ready()?;
+        let response = node.post(ACCOUNT, &json!({"events": [{"type": "booked", "data": 1}]}))?;
+        let text = response.text();
+        assert_eq!(response.status, 400, "{own}: {text}");
+        assert!(text.contains("grant") && !text.contains("unavailable"), "{text}");
+    }
+    Ok(())
+}
+
+/// It publishes its input to `news`, and sends the events of `orders` there as dead letters.
+const TELLING_SAGA: &str = "apiVersion: outrigger.dev/v1
+kind: Saga
+metadata: {name: tell}
+scopes: [sender]
+spec:
+  triggers: [{pubsub: pubsub, topic: orders, id: '${event.missing}', deadLetterTopic: news}]
+  steps: [{name: tell, publish: {pubsub: pubsub, topic: news}}]
+";
+
+#[test]
+fn a_grant_copies_events_that_are_large_enough_for_a_claim_check() -> Result<()> {
     let claim_check = [("claimCheckStore", "payloads"), ("claimCheckThreshold", "4Ki")];
-    let outbox = [("outboxPublishPubsub", "bus"), ("outboxPublishTopic", "news")];
+    let outbox = [("outboxPublishPubsub", "pubsub"), ("outboxPublishTopic", "news")];
     let large = json!("x".repeat(8 << 10));
     let transaction =
         json!({"operations": [{"operation": "upsert", "request": {"key": "k", "value": large}}]});
-    let events = json!({"events": [{"type": "booked", "data": 1}]});
-    for (own, other) in [("live", "default"), ("default", "live")] {
-        store.command(&format!("namespace grant {own} --to {other} --topic bus/news"))?;
-        store.command(&format!("namespace grant {other} --to {own} --topic ledger/accounts"))?;
-        let start = with_streams(Start::sidecar("shop"))
-            .resource("bus.yaml", &component("bus", "pubsub.outrigger", "v1", &claim_check))
-            .resource("orders.yaml", &component("orders", "state.outrigger", "v1", &outbox));
-        let node = store.place(own, start).ready()?;
-        for (path, body) in [
-            ("/v1.0/publish/bus/news?metadata.deliverAfter=1h", &large),
-            ("/v1.0/publish/bus/news", &large),
-            ("/v1.0/state/orders/transaction", &transaction),
-            (ACCOUNT, &events),
-        ] {
-            let response = node.post(path, body)?;
-            let text = response.text();
-            assert_eq!(response.status, 400, "{own} {path}: {text}");
-            assert!(text.contains("grant") && !text.contains("unavailable"), "{text}");
+    let requests = [
+        ("/v1.0/publish/pubsub/news", &large),
+        ("/v1.0/publish/pubsub/news?metadata.deliverAfter=100ms", &large),
+        ("/v1.0/state/orders/transaction", &transaction),
+        ("/v1.0-alpha1/sagas/tell/start", &large),
+        ("/v1.0/publish/pubsub/orders", &large),
+    ];
+    for (own, grantor) in [("live", "live"), ("never-created", "default")] {
+        let store = Store::with(&["live", "trial"])?;
+        store.command(&format!("namespace grant {grantor} --to trial --topic pubsub/news"))?;
+        let shop = Shop::start()?;
+        let _receiver = store.shop("trial", &shop)?;
+        let start = Start::sidecar("sender")
+            .resource("bus.yaml", &component("pubsub", "pubsub.outrigger", "v1", &claim_check))
+            .resource("orders.yaml", &component("orders", "state.outrigger", "v1", &outbox))
+            .resource("saga.yaml", TELLING_SAGA);
+        let sender = store.place(own, start).ready()?;
+        for (index, (path, body)) in requests.iter().enumerate() {
+            post(&sender, path, body)?;
+            assert_eq!(shop.0.wait_for("/on/news", index + 1)[index]["data"], large, "{path}");
         }
-        post(&node, "/v1.0/publish/bus/news?metadata.deliverAfter=1h", &json!("small"))?;
-        post(&node, "/v1.0/publish/bus/private?metadata.deliverAfter=1h", &large)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn an_event_whose_copies_do_not_fit_into_a_commit_is_a_bad_request() -> Result<()> {
+    let store = Store::with(&[])?;
+    for number in 0..16 {
+        store.command(&format!("namespace create team-{number}"))?;
+        store
+            .command(&format!("namespace grant default --to team-{number} --topic pubsub/news"))?;
+    }
+    let start = Start::sidecar("shop").flag("--max-body-size", "20Mi");
+    let node = store.place("default", start).ready()?;
+    for delay in ["", "&metadata.deliverAfter=1h"] {
+        let path = format!("/v1.0/publish/pubsub/news?metadata.rawPayload=true{delay}");
+        let response = node.send("POST", &path, &[], &vec![b'x'; 16 << 20])?;
+        assert_eq!(response.status, 400, "{}", response.text());
+        assert!(response.text().contains("with all its copies"), "{}", response.text());
     }
     Ok(())
 }

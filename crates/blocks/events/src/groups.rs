@@ -4,7 +4,7 @@ use crate::{
     Broker, StoreError,
     broker::Shared,
     member::is_answered,
-    publish, stats,
+    publish, stats, survey,
     sweep::COMMIT_WITHIN,
     tables::{
         Claim, Cursor, GROUPS, Group, GroupKeys, TEMPORARY_GROUPS, Tally, TemporaryGroup,
@@ -12,7 +12,9 @@ use crate::{
     },
 };
 use outrigger_kernel::{Deadline, Wall, within};
-use outrigger_keyspace::{Direction, Level, Record, Snapshot, Stamp, TransactError, Tx, Write};
+use outrigger_keyspace::{
+    Direction, Level, Record, Snapshot, Stamp, StoreFault, TransactError, Tx, Write,
+};
 use outrigger_work::Scan;
 use std::{
     collections::BTreeMap,
@@ -103,6 +105,26 @@ impl Broker {
             }
         }
         Ok(furthest.map(|(_, name)| name))
+    }
+
+    /// The groups with which `app` has read `topic`, each with the time of its oldest unsettled message.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn backlogs_of(
+        &self,
+        topic: &str,
+        app: &str,
+    ) -> Result<BTreeMap<String, Option<Wall>>, StoreFault> {
+        let snapshot = self.space().snapshot(Level::Linearizable).await?;
+        let mut backlogs = BTreeMap::new();
+        for registered in survey::groups(&*snapshot, Some(self.name())).await? {
+            if registered.topic == topic && registered.claim.app == app {
+                let oldest = registered.oldest_event(&*snapshot).await?;
+                backlogs.insert(registered.group, oldest);
+            }
+        }
+        Ok(backlogs)
     }
 
     /// The cursor after the last message; `None` if the topic has no history. This is outside the transaction, which would

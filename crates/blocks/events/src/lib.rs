@@ -131,6 +131,7 @@ pub use broker::{Broker, BrokerSettings, KeepHandled};
 pub use claim_check::{
     BlobError, BlobStore, ClaimCheck,
     collector::{all_blobs, stored_blobs},
+    granted::TopicGrants,
 };
 pub use consumers::{Consumer, Delivery, StartOrder, Verdict, deliver_until};
 pub use dead_letters::{

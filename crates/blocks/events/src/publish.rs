@@ -6,7 +6,7 @@
 
 use crate::{
     broker::Broker,
-    claim_check::{self, referrers},
+    claim_check::{self, granted::granted_topics, referrers},
     error::{IllegalName, PublishError},
     later::is_delayed,
     limits::{BULK_BYTES_MAX, BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
@@ -121,11 +121,16 @@ impl Broker {
         let keys = self.shared.known_topics.get(topic);
         let announce = keys.is_none();
         let world = &**self.shared.space.world();
+        let mut threshold = self.shared.claim_checks().threshold_bytes();
+        if threshold.is_some_and(|bytes| messages.iter().any(|it| it.data.len() > bytes))
+            && Box::pin(self.is_granted(topic, deadline)).await?
+        {
+            threshold = None;
+        }
         let now = logical::stamp(world, world.wall());
         let delayed = &self.shared.delayed;
         let is_behind = delayed.may_overtake(&messages, now.wall())
             && !Box::pin(delayed.catch_up(topic, &messages, now.wall())).await;
-        let threshold = self.shared.claim_checks().threshold_bytes();
         let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
         let name = &self.shared.name;
         let prepared = Prepared::new(name, topic, keys, messages, (now, is_behind), offload)?;
@@ -133,6 +138,12 @@ impl Broker {
             Box::pin(claim_check::upload(&self.shared, &prepared.uploads, deadline)).await?;
         }
         Ok((prepared, announce))
+    }
+
+    async fn is_granted(&self, topic: &str, deadline: Deadline) -> Result<bool, PublishError> {
+        let granted = within(&**self.space().world(), deadline, granted_topics(&self.shared)).await;
+        let granted = granted.map_err(|late| PublishError::Unavailable(late.to_string()))??;
+        Ok(granted.contains(topic))
     }
 }
 

@@ -20,6 +20,8 @@ impl TopicLog {
     /// How the reason ends when a grant refuses an event with a claim check.
     pub const NO_CLAIM_CHECKS: &'static str =
         "is granted to another namespace, so its events must be too small for the claim check";
+    /// How the reason ends when events do not fit into one commit together with their copies.
+    pub const NO_ROOM_FOR_COPIES: &'static str = "is granted to other namespaces, and a publish may have at most 256 MiB together with all its copies";
     /// How the reason ends when a grant refuses an append to a stream.
     pub const NO_STREAMS: &'static str = "cannot hold streams in a namespace that receives it by a grant: the copies are in no stream, and could never be erased";
 
@@ -29,17 +31,20 @@ impl TopicLog {
     #[must_use]
     pub fn refusal_in(fault: &StoreFault) -> Option<&str> {
         let StoreFault::Unavailable(why) = fault else { return None };
-        let is_refusal = why.ends_with(Self::NO_CLAIM_CHECKS) || why.ends_with(Self::NO_STREAMS);
-        is_refusal.then_some(why.as_str())
+        let endings = [Self::NO_CLAIM_CHECKS, Self::NO_ROOM_FOR_COPIES, Self::NO_STREAMS];
+        endings.iter().any(|ending| why.ends_with(ending)).then_some(why.as_str())
     }
 
     /// The log that a row is destined for, if the row is a delayed message with a claim check.
     #[must_use]
     pub fn of_delayed_claim_check(key: &[u8], value: &Bytes) -> Option<Self> {
-        let mut row = StoredRow::new(key, value).ok()?;
-        if row.table != LATER.number() || blob_in_row(key, value).is_none() {
-            return None;
-        }
+        blob_in_row(key, value).and_then(|_| Self::of_delayed(key, value))
+    }
+
+    /// The log that a row is destined for, if the row is a delayed message.
+    #[must_use]
+    pub fn of_delayed(key: &[u8], value: &Bytes) -> Option<Self> {
+        let mut row = StoredRow::new(key, value).ok().filter(|it| it.table == LATER.number())?;
         Some(Self::new(&row.text().ok()?, &LATER.decode(value.clone()).ok()?.topic))
     }
 
@@ -102,4 +107,12 @@ impl TopicLog {
         }
         writes
     }
+}
+
+/// The topic to which a stamped write appends `message`, if `prefix` is that of a topic.
+pub(crate) fn appended_topic(prefix: &[u8], message: &Bytes) -> Option<String> {
+    let mut row =
+        StoredRow::new(prefix, message).ok().filter(|it| it.table == MESSAGES.number())?;
+    let _broker = row.text().ok()?;
+    row.text().ok()
 }

@@ -13,6 +13,7 @@
 //! | `tables`, `catalog` | the namespaces with their ranges, quotas and grants |
 //! | `confined` | what a host that is bound to a namespace may do with the store |
 //! | `governor` | quotas and granted topics, applied to each commit where the engine runs |
+//! | `sender`, `receiver` | the two sides of a granted topic |
 //! | `survey` | what a range holds, by the blocks' word on each row |
 //! | `plan`, `transfer`, `removal` | the data of a namespace when it is created or restored, and of an app that is removed |
 //! | `erasure` | the request of `outrigger compact`, and the nodes' reports |
@@ -30,6 +31,7 @@ pub mod plan;
 pub mod process_name;
 pub mod receiver;
 pub mod removal;
+mod sender;
 pub mod survey;
 pub mod tables;
 pub mod transfer;
@@ -39,3 +41,4 @@ pub use confined::Confined;
 pub use error::NamespaceError;
 pub use follower::CatalogFollower;
 pub use governor::Governor;
+pub use sender::SenderGrants;

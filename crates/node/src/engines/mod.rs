@@ -34,12 +34,13 @@ use outrigger_engine_local::{Local, OpenError, Options, replica};
 use outrigger_engine_raft::Cluster;
 use outrigger_engine_remote::{Changes, Opened as Engine, Refused, ShareError, Shared};
 use outrigger_events::{Broker, BrokerSettings};
-use outrigger_kernel::{Retimed, TimeSource, World};
+use outrigger_kernel::{DEFAULT_NAMESPACE, Retimed, TimeSource, World};
 use outrigger_keyspace::{
     KeySpace, Space,
     clock::{StepFilter, StoreTime},
     memory::Memory,
 };
+use outrigger_namespaces::SenderGrants;
 use outrigger_platform as platform;
 use outrigger_server::metrics::FolderReport;
 use std::{
@@ -356,10 +357,13 @@ impl Engines {
             backend != Backend::Memory || self.world.sandbox().is_some();
         let settings = BrokerSettings { keeps_without_subscribers, ..BrokerSettings::default() };
         let peers = self.peers.as_ref().filter(|_| backend == Backend::Engine);
+        let sender = self.home.sole_namespace().unwrap_or(DEFAULT_NAMESPACE);
+        let grants = SenderGrants::new(space.whole(), sender);
         let broker = match peers.and_then(|peers| peers.for_brokers()) {
             None => Broker::open(space, name, settings),
             Some(others) => Broker::open_among(space, name, settings, others),
         };
+        broker.set_grants(Arc::new(grants));
         let (swept, peers) = (Arc::clone(&broker), peers.cloned());
         let sweep = async move { topic_tail::forget_tails(&swept, peers.as_deref()).await };
         drop(self.world.spawn("forgotten tails", Box::pin(sweep)));

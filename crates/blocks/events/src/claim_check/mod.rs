@@ -10,6 +10,7 @@
 //! adds its [`referrers`]; commits that delete messages need not know of blobs.
 
 pub(crate) mod collector;
+pub(crate) mod granted;
 
 use crate::{
     Consumer, Delivery, PublishError, Verdict,
@@ -65,6 +66,7 @@ pub(crate) struct ClaimChecks {
     store: Option<Arc<dyn BlobStore>>,
     /// By app.
     thresholds: BTreeMap<String, usize>,
+    grants: Option<Arc<dyn granted::TopicGrants>>,
 }
 
 impl ClaimChecks {

@@ -8,6 +8,7 @@ use super::{Ledger, Pending, Plan};
 use crate::{
     lanes::Key,
     limits::{HELD_MAX, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, OVERTAKING_MAX, WINDOW_MAX},
+    tables::full_size,
 };
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{Stamp, Write, limits::TRANSACTION_BYTES_MAX};
@@ -135,7 +136,9 @@ impl Changes {
             let Some(mut change) = self.light.pop_front().or_else(|| heavy.pop_front()) else {
                 break;
             };
-            bytes += change.bytes;
+            // A dead letter for a granted topic gets the payload of its claim check back.
+            let letter = change.heavy.as_ref().filter(|it| matches!(it.purpose, Purpose::GiveUp));
+            bytes += change.bytes.max(letter.map_or(0, |it| full_size(&it.message.value)));
             self.bytes -= change.bytes;
             plan.makes_room &= change.heavy.is_none();
             // A refused heavy change is rebuilt from its message; a light one keeps its writes.

@@ -84,7 +84,7 @@ impl Ledger {
 
     /// Queues the copies of the chosen messages. A message whose value is missing from `values` stays in the log.
     pub(crate) fn spill(&mut self, mut values: Vec<Option<Bytes>>) {
-        // While they were read, a full store has refused to park a failed message. They would overtake it after a restart.
+        // A full store has meanwhile refused to park a failed message. The copies would overtake it after a restart, so all stay in the log.
         if self.deferred.0 > 0 {
             values.clear();
         }

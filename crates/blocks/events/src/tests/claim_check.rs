@@ -3,15 +3,15 @@
 use super::{LONG, Recorder, Setup, message, options, subscribe};
 use crate::{
     Batch, BlobStore, Broker, ClaimCheck, DeadLetterAction, Filter, KeepHandled, NewMessage, Once,
-    PublishError, SubscribeOptions, Verdict,
+    PublishError, SubscribeOptions, TopicGrants, Verdict,
     tables::{BLOBS, REFERRERS},
 };
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, World};
-use outrigger_keyspace::{Direction, Level};
+use outrigger_keyspace::{Direction, Level, StoreFault};
 use outrigger_resilience::Backoff;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -221,4 +221,49 @@ async fn a_redrive_keeps_the_blob_of_a_message_that_was_never_retried() {
     assert_collected(&setup, &blobs).await;
     recorder.count(3).await;
     assert_eq!(recorder.texts(), ["large", "large", "edited"]);
+}
+
+struct Granted(&'static str);
+
+impl TopicGrants for Granted {
+    fn topics_of<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<BTreeSet<String>, StoreFault>> {
+        Box::pin(async { Ok([self.0.to_owned()].into()) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_granted_topic_keeps_its_payloads() {
+    let setup = Setup::new();
+    let (broker, blobs) = start(&setup);
+    broker.set_grants(Arc::new(Granted("granted")));
+    setup.publish(&broker, "granted", &["large"]).await;
+    assert_eq!(blobs.count(), 0);
+    setup.publish(&broker, "other", &["large"]).await;
+    assert_eq!(blobs.count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_granted_dead_letter_waits_for_its_payload_and_holds_up_no_other_event() {
+    let setup = Setup::new();
+    let (broker, blobs) = start(&setup);
+    broker.set_grants(Arc::new(Granted("dead")));
+    let expires_at = Some(setup.world.wall().plus(MINUTE));
+    let expiring = NewMessage { expires_at, ..message("large") };
+    broker.publish("t", vec![expiring], setup.soon()).await.unwrap();
+    setup.pass(MINUTE * 2).await;
+
+    blobs.down.store(true, Ordering::Relaxed);
+    let recorder = Recorder::acks(&setup);
+    let asked = SubscribeOptions { dead_letter_topic: Some("dead".into()), ..options("t", "g") };
+    let _handle = subscribe(&broker, asked, &recorder).await;
+    setup.pass(MINUTE).await;
+    setup.publish(&broker, "t", &["tiny"]).await;
+    assert_eq!(recorder.count(1).await[0].text, "tiny");
+
+    blobs.down.store(false, Ordering::Relaxed);
+    setup.pass(MINUTE).await;
+    assert_collected(&setup, &blobs).await;
+    let letters = broker.dead_letters("dead", &Filter::default(), 9).await.unwrap().letters;
+    assert_eq!(letters.len(), 1);
+    assert_eq!(broker.payload(&letters[0]).await, Ok("large".into()));
 }

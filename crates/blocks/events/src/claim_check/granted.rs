@@ -1,0 +1,101 @@
+//! Topics that are granted to another namespace keep their payloads in the store.
+//!
+//! The store copies their messages to the receiver, who can neither read the sender's blobs nor keep them from being deleted.
+
+use super::BlobError;
+use crate::{
+    Broker,
+    broker::Shared,
+    dead_letter::without_expiration,
+    tables::{Blob, Message, blob_in_row},
+    topic_log::appended_topic,
+};
+use bytes::Bytes;
+use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_keyspace::{Record, StoreFault, Write};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+/// How long a download may take, plus a second for each [`SLOW_BYTES_PER_SECOND`]. The group's acknowledgements wait meanwhile.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(5);
+const SLOW_BYTES_PER_SECOND: u64 = 1 << 20;
+
+/// Knows which topics other namespaces receive.
+pub trait TopicGrants: Send + Sync + 'static {
+    /// The granted topics of `broker`.
+    fn topics_of<'a>(
+        &'a self,
+        broker: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeSet<String>, StoreFault>>;
+}
+
+/// Why dead letters did not get their payloads.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InlineError {
+    #[error(transparent)]
+    Blob(#[from] BlobError),
+    #[error(transparent)]
+    Store(#[from] StoreFault),
+}
+
+impl Broker {
+    /// Exempts the topics of `grants` from the claim check.
+    pub fn set_grants(&self, grants: Arc<dyn TopicGrants>) {
+        self.shared.claim_checks().grants = Some(grants);
+    }
+}
+
+pub(crate) async fn granted_topics(shared: &Shared) -> Result<BTreeSet<String>, StoreFault> {
+    let grants = shared.claim_checks().grants.clone();
+    match grants {
+        Some(grants) => grants.topics_of(&shared.name).await,
+        None => Ok(BTreeSet::new()),
+    }
+}
+
+/// A stored message that is appended to `topic`, and whose payload is in `blob`.
+struct Offloaded<'a> {
+    topic: String,
+    blob: Blob,
+    stored: &'a mut Bytes,
+}
+
+impl<'a> Offloaded<'a> {
+    fn of(write: &'a mut Write) -> Option<Self> {
+        let Write::PutStamped { prefix, value, .. } = write else { return None };
+        let blob = blob_in_row(prefix, value)?;
+        Some(Self { topic: appended_topic(prefix, value)?, blob, stored: value })
+    }
+
+    async fn inline(self, shared: &Shared) -> Result<(), BlobError> {
+        let world = &**shared.space.world();
+        let time = DOWNLOAD_TIMEOUT + Duration::from_secs(self.blob.bytes / SLOW_BYTES_PER_SECOND);
+        let download = within(world, Deadline::after(world, time), self.blob.download(shared));
+        let data = download.await.map_err(|late| BlobError::Unavailable(late.to_string()))??;
+        let message = Message::decode_record(self.stored.clone())
+            .map_err(|_| BlobError::Lost(self.blob.name))?;
+        *self.stored =
+            Message { data: without_expiration(data), blob: None, ..message }.encode_record();
+        Ok(())
+    }
+}
+
+/// Puts their payloads back into the dead letters that `writes` append to granted topics.
+pub(crate) async fn inline_dead_letters(
+    shared: &Shared,
+    writes: &mut [Write],
+) -> Result<(), InlineError> {
+    let mut letters = Vec::from_iter(writes.iter_mut().filter_map(Offloaded::of));
+    if letters.is_empty() {
+        return Ok(());
+    }
+    let granted = granted_topics(shared).await?;
+    letters.retain(|it| granted.contains(&it.topic));
+    for letter in letters {
+        match letter.inline(shared).await {
+            // No wait brings a lost payload back. The store counts the copy as missed.
+            Ok(()) | Err(BlobError::Lost(_)) => {}
+            Err(outage) => return Err(outage.into()),
+        }
+    }
+    Ok(())
+}
