@@ -199,3 +199,28 @@ fn actors_save_in_a_redis_that_refuses_their_fences() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn an_instance_whose_store_has_another_address_warns() -> Result<()> {
+    const WARNING: &str = "another state store for actors";
+    let one = Redis::start(&[])?;
+    let other = Redis::start(&[])?;
+    let data = Folder::new("stores")?;
+    let apps = [app()?, app()?];
+    let host = |app: &App, server: &Redis| {
+        let store = crate::state_reloads::redis_component(
+            "statestore",
+            "state.redis",
+            &server.address(),
+            &[],
+        );
+        let start = Start::sidecar("shop").flag("--components", "real").data(data.path());
+        start.app_port(app.port).resource("store.yaml", &store).ready()
+    };
+    let first = host(&apps[0], &one)?;
+    eventually("the actor", || wake(&first));
+    ensure!(!first.log().contains(WARNING));
+    let second = host(&apps[1], &other)?;
+    eventually("the warning", || (first.log() + &second.log()).find(WARNING));
+    Ok(())
+}

@@ -230,3 +230,23 @@ fn the_authority_outlasts_a_change_of_the_servers_address() -> Result<()> {
     assert_eq!(std::fs::read_dir(data.join("stores"))?.count(), 2);
     Ok(())
 }
+
+#[test]
+fn a_runtime_that_could_take_over_before_the_standby_warns() -> Result<()> {
+    const WARNING: &str = "before the standby";
+    let (_, url) = Postgres::shared()?.database()?;
+    let folders = [Folder::new("holder")?, Folder::new("standby")?];
+    let plain = |at: usize| Start::sidecar("app").flag("--store", &url).data(folders[at].path());
+    let host =
+        |at| plain(at).switch("--enable-mtls").flag("--peer-port", &ports::free().to_string());
+    let holder = host(0).ready()?;
+    let name = std::fs::read_dir(folders[0].join("stores"))?.next().unwrap()?.file_name();
+    let seal = |at: usize| folders[at].join("stores").join(&name).join("identity.seal");
+    let standby = host(1).launch()?;
+    eventually("a standby", || standby.log().find("waits as a standby"));
+    std::fs::copy(seal(0), seal(1))?;
+    let second = plain(0).ready()?;
+    wait::within(Duration::from_secs(90), "the warning", || second.log().find(WARNING));
+    ensure!(!holder.log().contains(WARNING) && !standby.log().contains(WARNING));
+    Ok(())
+}

@@ -66,6 +66,9 @@ pub(crate) struct Seen {
 pub(crate) struct StoreName {
     #[prost(string, tag = "1")]
     pub(crate) text: String,
+    /// Where an external store keeps its keys, if that is known.
+    #[prost(string, optional, tag = "2")]
+    pub(crate) location: Option<String>,
 }
 
 /// The actor that has written a key which another could name too.

@@ -13,9 +13,9 @@ use outrigger_server::{
     trace::Trace,
 };
 use outrigger_state::{
-    Capability, Feature, KEY_SEPARATOR, Lacking,
-    api::Scope,
+    AnyStore, Capability, Feature, KEY_SEPARATOR, Lacking,
     api::factory::actor_store::{self, StoreFacts},
+    api::{Scope, StateComponent},
 };
 use std::{sync::Mutex, time::Duration};
 
@@ -33,6 +33,18 @@ fn named(host: &Host) -> String {
 
 fn settings(host: &Host, name: &str) -> Option<u64> {
     host.components.load().of::<StoreFacts>().get(name).map(|it| it.settings)
+}
+
+fn location(host: &Host, name: &str) -> Option<String> {
+    match &host.components.load().of::<StateComponent>().get(name)?.store {
+        AnyStore::External(store) => store.location().map(str::to_owned),
+        AnyStore::Embedded(_) => None,
+    }
+}
+
+/// Earlier releases have recorded no location.
+fn is_other_store(before: &StoreName, own: &StoreName) -> bool {
+    before.text != own.text || before.location.is_some() && before.location != own.location
 }
 
 impl UsedStore {
@@ -60,18 +72,21 @@ impl Service {
         let (name, shared) = (self.store.choose(host), &self.actors.shared);
         let store =
             format!("{name} ({})", host.components.load().of::<StoreFacts>().get(&name)?.type_name);
-        let (key, own) = (&(shared.app.clone(),), &StoreName { text: store.clone() });
+        let key = &(shared.app.clone(),);
+        let own = &StoreName { text: store.clone(), location: location(host, &name) };
         let swap = async |tx: Tx| {
             let before = tx.get(&STORES, key).await?.map(|(it, _)| it);
             if before.as_ref() != Some(own) {
                 tx.put(&STORES, key, own, None);
             }
-            Ok::<_, TransactError<StoreFault>>(before.filter(|it| it != own))
+            Ok::<_, TransactError<StoreFault>>(before.filter(|it| is_other_store(it, own)))
         };
-        let before = shared.space.transact(shared.deadline(), swap).await.ok()?.0?.text;
+        let before = shared.space.transact(shared.deadline(), swap).await.ok()?.0?;
         tracing::warn!(
             store,
-            before,
+            location = own.location.as_deref(),
+            before = before.text,
+            location_before = before.location.as_deref(),
             "an earlier instance has used another state store for actors, whose state they do not find here unless it was copied or has become a shard"
         );
         Some(())
