@@ -2,7 +2,7 @@
 
 use super::{accepted, approve, becomes, calls, document, services, shop, start};
 use anyhow::Result;
-use outrigger_tests::{Folder, Start};
+use outrigger_tests::{Folder, Start, components::component, orders::until_shown, ports, wait};
 use serde_json::json;
 
 #[test]
@@ -72,5 +72,87 @@ fn an_event_has_the_schema_version_of_the_start_of_its_instance() -> Result<()> 
         Vec::from_iter(app.wait_for("/on/news", 2).iter().map(|it| it["data"]["amount"].clone())),
         [500, 500]
     );
+    Ok(())
+}
+
+fn triggered(name: &str, when: &str) -> String {
+    let spec = format!(
+        "
+  triggers: [{{pubsub: pubsub, topic: orders, when: '${{{when}}}'}}]
+  steps: [{{name: a, call: {{app: shop, path: /do/order}}}}]"
+    );
+    document("Saga", name, &spec)
+}
+
+const ORDERS: &str = "/v1.0/publish/pubsub/orders";
+
+#[test]
+fn a_renamed_saga_does_not_start_before_its_backlog_is_handled() -> Result<()> {
+    let app = services()?;
+    let data = Folder::new("renames")?;
+    let runtime = || Start::sidecar("shop").app_port(app.port).data(data.path()).components();
+    let named = |name| runtime().resource("saga.yaml", &triggered(name, "true"));
+    named("old").ready()?.stop()?;
+    let mut publisher = runtime().ready()?;
+    accepted(&publisher, ORDERS, &json!(1))?;
+    publisher.stop()?;
+
+    let mut refused = named("new").launch()?;
+    assert!(!refused.wait(wait::SOON * 3)?.success());
+    assert!(refused.log().contains("under the name shop--old"), "{}", refused.log());
+
+    for (name, order) in [("old", 2), ("new", 3)] {
+        let mut node = named(name).ready()?;
+        accepted(&node, ORDERS, &json!(order))?;
+        assert_eq!(app.wait_for("/do/order", order).len(), order);
+        node.stop()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn two_names_divide_the_events_at_a_time() -> Result<()> {
+    let app = services()?;
+    let both = [("old", "<"), ("new", ">=")].map(|(name, relation)| {
+        triggered(
+            name,
+            &format!(r#"timestamp(event.time) {relation} timestamp("2030-01-01T12:00:00Z")"#),
+        )
+    });
+    let start = Start::sidecar("shop").app_port(app.port).components();
+    let node = start.resource("sagas.yaml", &both.join("\n---\n")).ready()?;
+    for hour in [11, 12] {
+        let event = json!({"specversion": "1.0", "id": hour.to_string(), "time": format!("2030-01-01T{hour}:00:00Z"), "data": hour});
+        let content_type = [("content-type", "application/cloudevents+json")];
+        assert_eq!(
+            node.send("POST", ORDERS, &content_type, event.to_string().as_bytes())?.status,
+            204
+        );
+    }
+    assert_eq!(app.wait_for("/do/order", 2).len(), 2);
+    for name in ["old", "new"] {
+        let listed = node.get(&format!("/v1.0-alpha1/workflows?name={name}"))?.json();
+        assert_eq!(listed["workflows"].as_array().map(Vec::len), Some(1), "{listed}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_second_trigger_is_refused_if_kafka_would_put_it_into_the_group_of_the_first() -> Result<()> {
+    let brokers = format!("127.0.0.1:{}", ports::free());
+    let runtime = |entry, names: &[&str]| {
+        let metadata = [("brokers", &*brokers), ("authType", "none"), (entry, "shop")];
+        let mut files = Vec::from_iter(names.iter().map(|name| triggered(name, "true")));
+        files.push(component("pubsub", "pubsub.kafka", "v1", &metadata));
+        Start::sidecar("shop")
+            .flag("--components", "real")
+            .resource("all.yaml", &files.join("\n---\n"))
+    };
+    let mut refused = runtime("consumerGroup", &["bill", "ship"]).launch()?;
+    assert!(!refused.wait(wait::SOON)?.success());
+    assert!(refused.log().contains("trigger 1 of bill and trigger 1 of ship"), "{}", refused.log());
+    for allowed in [runtime("consumerGroup", &["bill"]), runtime("consumerID", &["bill", "ship"])] {
+        until_shown(&allowed.launch()?, "/v1.0/metadata", "pubsub.kafka");
+    }
     Ok(())
 }

@@ -6,10 +6,10 @@ use crate::{
     command::Command,
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::BoxFuture;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Space;
 use outrigger_server::{
-    Block, Description, FromStore, Host,
+    Block, Components, Description, FromStore, Host, Leftover,
     ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem},
     recovery::Recovery,
@@ -44,6 +44,15 @@ impl Block for SagasBlock {
         if let Some(workflows) = Workflows::of(host) {
             let _engine = workflows.extension(EXTENSION);
         }
+    }
+
+    fn leftovers<'a>(
+        &self,
+        host: &'a Arc<Host>,
+        components: &'a Components,
+        _: Deadline,
+    ) -> FromStore<'a, Leftover> {
+        Box::pin(api::leftovers::find(host, components))
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {

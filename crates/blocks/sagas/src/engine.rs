@@ -7,6 +7,7 @@ use crate::{
     task::{Actions, Attempt, Failure, FailureKind, Task, Work},
     walk::{Decision, Status, decide},
 };
+use bytes::Bytes;
 use futures_util::StreamExt;
 use outrigger_kernel::{Deadline, Wall, World, within};
 use outrigger_keyspace::{Level, Record, Space, StoreFault, Write};
@@ -127,32 +128,26 @@ impl Sagas {
         &self,
         sagas: impl IntoIterator<Item = (&'a str, &'a Definition)>,
     ) -> BTreeMap<String, String> {
-        let (mut versions, mut rows) = (BTreeMap::new(), Vec::new());
+        let mut versions = BTreeMap::new();
+        let mut rows = BTreeMap::new();
         for (name, definition) in sagas {
-            let json = serde_json::to_string(definition).unwrap_or_default();
-            let version = short_hash([json.as_bytes()]);
+            let (version, json) = encode_definition(definition);
             let topics = definition.reply_topics().into_iter();
             let reply_topics =
                 topics.map(|TopicName { pubsub, topic }| Destination { pubsub, topic }).collect();
             let key = DEFINITIONS.key(&(self.0.workflows.app().to_owned(), version.clone()));
-            rows.push((key, Stored { json, reply_topics }.encode_record()));
+            let row = rows.entry(key).or_insert(Stored { json, reply_topics, names: Vec::new() });
+            row.names.push(name.to_owned());
             self.cache().insert(version.clone(), Arc::new(definition.clone()));
             versions.insert(name.to_owned(), version);
         }
         let (stored, space) = (CancellationToken::new(), self.0.space.clone());
         self.0.workflows.extension(EXTENSION).define(versions.clone(), stored.clone());
         self.spawn(async move {
-            for (key, value) in &rows {
-                let store = || async {
-                    if space.snapshot(Level::Linearizable).await?.get(key).await?.is_none() {
-                        let (key, value) = (key.clone(), value.clone());
-                        space.write(vec![Write::Put { key, value, expires_at: None }]).await?;
-                    }
-                    Ok::<_, StoreFault>(())
-                };
-                until_done(&**space.world(), "sagas", store).await;
-            }
+            store_definitions(&space, &rows, |found, _| found.is_none()).await;
             stored.cancel();
+            // Instances need not wait for new names, which a full store would refuse.
+            store_definitions(&space, &rows, |found, wanted| found != Some(wanted)).await;
         });
         versions
     }
@@ -362,14 +357,47 @@ impl Sagas {
     }
 }
 
+/// Writes the `rows` that `is_outdated` selects by the stored and the wanted value.
+async fn store_definitions(
+    space: &Space,
+    rows: &BTreeMap<Bytes, Stored>,
+    is_outdated: fn(Option<&Bytes>, &Bytes) -> bool,
+) {
+    for (key, row) in rows {
+        let store = || async {
+            let found = space.snapshot(Level::Linearizable).await?.get(key).await?;
+            let value = row.encode_record();
+            if is_outdated(found.as_ref().map(|it| &it.bytes), &value) {
+                space.write(vec![Write::Put { key: key.clone(), value, expires_at: None }]).await?;
+            }
+            Ok::<_, StoreFault>(())
+        };
+        until_done(&**space.world(), "sagas", store).await;
+    }
+}
+
+pub(crate) async fn definition_row(
+    space: &Space,
+    app: &str,
+    version: &str,
+) -> Result<Option<Stored>, StoreFault> {
+    let key = DEFINITIONS.key(&(app.to_owned(), version.to_owned()));
+    let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
+    Ok(value.map(|it| DEFINITIONS.decode(it.bytes)).transpose()?)
+}
+
+/// The version of `definition`, and the text that is stored under it.
+pub(crate) fn encode_definition(definition: &Definition) -> (String, String) {
+    let json = serde_json::to_string(definition).unwrap_or_default();
+    (short_hash([json.as_bytes()]), json)
+}
+
 pub(crate) async fn stored_definition(
     space: &Space,
     app: &str,
     version: &str,
 ) -> Result<Option<Definition>, StoreFault> {
-    let key = DEFINITIONS.key(&(app.to_owned(), version.to_owned()));
-    let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
-    let stored = value.map(|it| DEFINITIONS.decode(it.bytes)).transpose()?;
+    let stored = definition_row(space, app, version).await?;
     Ok(stored.and_then(|it| serde_json::from_str(&it.json).ok()))
 }
 

@@ -19,6 +19,9 @@ pub(crate) struct Stored {
     /// The topics on which it expects answers.
     #[prost(message, repeated, tag = "2")]
     pub(crate) reply_topics: Vec<Destination>,
+    /// The sagas that had these steps when they were last loaded, by which a start recognises a rename.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) names: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

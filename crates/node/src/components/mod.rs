@@ -8,6 +8,7 @@
 pub(super) mod backend;
 mod endpoints;
 pub(crate) mod facilities;
+mod fixed_groups;
 pub(crate) mod gateway;
 pub(super) mod ineffective;
 pub(crate) mod pipelines;
@@ -129,6 +130,7 @@ pub(super) async fn build(
     for body in bodies {
         builder.add_document(body)?;
     }
+    fixed_groups::check(&components, &builder.assembly.built, app)?;
     builder.add_gateway(loaded)?;
     let Builder { assembly, endpoints, fetched, .. } = builder;
     let Assembly { built: components, notices, issues, on_use, .. } = assembly;

@@ -32,6 +32,11 @@ pub(super) enum Duty {
     Replies(TopicName),
 }
 
+/// What the `name` of a trigger adds to that of its saga.
+pub(super) fn trigger_suffix(name: &str) -> String {
+    if name.is_empty() { String::new() } else { format!("--{name}") }
+}
+
 /// The stages of a task.
 #[derive(Clone, Default)]
 pub(super) struct Stages {
@@ -129,7 +134,7 @@ impl Duties {
             duties.extend(document.triggers.iter().enumerate().map(|(index, (own, trigger))| {
                 Duty::Trigger {
                     name: document.head.name.clone(),
-                    suffix: if own.is_empty() { String::new() } else { format!("--{own}") },
+                    suffix: trigger_suffix(own),
                     trigger: trigger.clone().into(),
                     reads_history: document.reads_history(index),
                 }

@@ -5,6 +5,7 @@
 //! | `actions.rs` | calls, publishes and marks, and what their answers mean |
 //! | `duties.rs` | which triggers and reply topics are served, from one reload to the next |
 //! | `topics.rs`, `schedules.rs` | serving one of them |
+//! | `leftovers.rs` | the backlog of a trigger whose saga is renamed |
 //! | `announcer.rs` | publishing the starts and ends of instances |
 //! | `http.rs`, `problems.rs` | the routes; sagas that need an operator or are overdue |
 
@@ -14,6 +15,7 @@ mod calls;
 pub(crate) mod codes;
 mod duties;
 pub mod http;
+pub(crate) mod leftovers;
 mod problems;
 mod renames;
 mod schedules;

@@ -37,6 +37,16 @@ const ID_BYTES_MAX: usize = 1_024;
 /// The pause before another attempt to subscribe, and how long the events in flight have at a stop.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// The name of a consumer group, without the component's `consumerID` that may stand before it.
+pub(super) fn stable_group(app_id: &str, purpose: &str) -> String {
+    format!("{app_id}--{purpose}")
+}
+
+/// Whether `group` is `stable_name`, with any `consumerID` or none.
+pub(super) fn is_group_of(group: &str, stable_name: &str) -> bool {
+    group.strip_suffix(stable_name).is_some_and(|id| id.is_empty() || id.ends_with("--"))
+}
+
 /// Subscribes until the duty stops: again when the broker changes, or the subscription ends.
 pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let (topic, purpose, dead_letter_topic) = match duty {
@@ -129,7 +139,7 @@ async fn subscribe(
     };
     // Several apps may have the same `consumerID`. One that ends with the runtime would lose the events of each restart.
     let own = &component.consumer_group;
-    let stable_name = format!("{app}--{purpose}");
+    let stable_name = stable_group(app, purpose);
     let mut group = if own == app || embedded.is_some_and(|broker| broker.is_temporary(own)) {
         stable_name.clone()
     } else {
@@ -137,9 +147,7 @@ async fn subscribe(
     };
     if let (Some(broker), Duty::Trigger { reads_history: false, .. }) = (embedded, &reader.duty) {
         // A trigger is not new because its `consumerID` is, as `{podName}` is at each deploy. It keeps its group, with the failed events.
-        let is_same_trigger = |other: &str| {
-            other.strip_suffix(&stable_name).is_some_and(|id| id.is_empty() || id.ends_with("--"))
-        };
+        let is_same_trigger = |other: &str| is_group_of(other, &stable_name);
         let earlier = broker.earlier_group(topic, &component.app, &group, &is_same_trigger).await;
         group = earlier.map_err(|error| error.to_string())?.unwrap_or(group);
         broker.register_at_end(topic, &group, since).await.map_err(|error| error.to_string())?;
