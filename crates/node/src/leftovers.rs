@@ -101,7 +101,7 @@ pub(crate) async fn refuse_start(
         ))
         .help(&leftover.remedy)
         .help("or start with the earlier files until they are gone")
-        .help("or start with --allow-leftovers, and let newer work overtake them"))
+        .help("or start with --allow-leftovers: they then stay unhandled, and newer work overtakes them"))
 }
 
 /// Whether another runtime of the app answers. This one has had no heartbeats yet, and the registry also has crashed processes.

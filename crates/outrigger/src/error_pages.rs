@@ -245,8 +245,8 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0040",
         "a start would leave work behind",
-        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed.",
-        "Give its successor the entry adopts, as the message says, or start with the earlier files until the work is gone. --allow-leftovers starts all the same.",
+        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed. Or the events of a trigger wait under the former name of a saga.",
+        "Give the component's successor the entry adopts, as the message says, or start with the earlier files until the work is gone. After renaming a saga, delete its former consumer group. --allow-leftovers starts all the same.",
     ),
     page(
         "OUTR-0041",

@@ -111,23 +111,14 @@ fn a_renamed_saga_does_not_start_before_its_backlog_is_handled() -> Result<()> {
 }
 
 #[test]
-fn two_names_divide_the_events_at_a_time() -> Result<()> {
+fn two_names_divide_the_events_by_their_conditions() -> Result<()> {
     let app = services()?;
-    let both = [("old", "<"), ("new", ">=")].map(|(name, relation)| {
-        triggered(
-            name,
-            &format!(r#"timestamp(event.time) {relation} timestamp("2030-01-01T12:00:00Z")"#),
-        )
-    });
+    let both =
+        [triggered("old", "event.data.order < 5000"), triggered("new", "event.data.order >= 5000")];
     let start = Start::sidecar("shop").app_port(app.port).components();
     let node = start.resource("sagas.yaml", &both.join("\n---\n")).ready()?;
-    for hour in [11, 12] {
-        let event = json!({"specversion": "1.0", "id": hour.to_string(), "time": format!("2030-01-01T{hour}:00:00Z"), "data": hour});
-        let content_type = [("content-type", "application/cloudevents+json")];
-        assert_eq!(
-            node.send("POST", ORDERS, &content_type, event.to_string().as_bytes())?.status,
-            204
-        );
+    for order in [4999, 5000] {
+        accepted(&node, ORDERS, &json!({"order": order}))?;
     }
     assert_eq!(app.wait_for("/do/order", 2).len(), 2);
     for name in ["old", "new"] {

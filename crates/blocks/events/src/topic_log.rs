@@ -21,7 +21,7 @@ impl TopicLog {
     pub const NO_CLAIM_CHECKS: &'static str =
         "is granted to another namespace, so its events must be too small for the claim check";
     /// How the reason ends when events do not fit into one commit together with their copies.
-    pub const NO_ROOM_FOR_COPIES: &'static str = "is granted to other namespaces, and a publish may have at most 256 MiB together with all its copies";
+    pub const NO_ROOM_FOR_COPIES: &'static str = "is granted to other namespaces, and a publish may have at most 259 MiB together with all its copies";
     /// How the reason ends when a grant refuses an append to a stream.
     pub const NO_STREAMS: &'static str = "cannot hold streams in a namespace that receives it by a grant: the copies are in no stream, and could never be erased";
 

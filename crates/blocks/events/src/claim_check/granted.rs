@@ -13,6 +13,7 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_keyspace::{Record, StoreFault, Write};
+use outrigger_work::until_done;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How long a download may take, plus a second for each [`SLOW_BYTES_PER_SECOND`]. The group's acknowledgements wait meanwhile.
@@ -26,15 +27,6 @@ pub trait TopicGrants: Send + Sync + 'static {
         &'a self,
         broker: &'a str,
     ) -> BoxFuture<'a, Result<BTreeSet<String>, StoreFault>>;
-}
-
-/// Why dead letters did not get their payloads.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum InlineError {
-    #[error(transparent)]
-    Blob(#[from] BlobError),
-    #[error(transparent)]
-    Store(#[from] StoreFault),
 }
 
 impl Broker {
@@ -80,22 +72,22 @@ impl<'a> Offloaded<'a> {
 }
 
 /// Puts their payloads back into the dead letters that `writes` append to granted topics.
-pub(crate) async fn inline_dead_letters(
-    shared: &Shared,
-    writes: &mut [Write],
-) -> Result<(), InlineError> {
+///
+/// A letter whose download fails keeps its claim check, and the store counts its copy as missed. To wait for the blob store would
+/// hold up all verdicts of the group.
+pub(crate) async fn inline_dead_letters(shared: &Shared, writes: &mut [Write]) {
     let mut letters = Vec::from_iter(writes.iter_mut().filter_map(Offloaded::of));
     if letters.is_empty() {
-        return Ok(());
+        return;
     }
-    let granted = granted_topics(shared).await?;
+    let granted =
+        until_done(&**shared.space.world(), "dead letters", || granted_topics(shared)).await;
     letters.retain(|it| granted.contains(&it.topic));
     for letter in letters {
-        match letter.inline(shared).await {
-            // No wait brings a lost payload back. The store counts the copy as missed.
-            Ok(()) | Err(BlobError::Lost(_)) => {}
-            Err(outage) => return Err(outage.into()),
+        let Err(error) = letter.inline(shared).await else { continue };
+        tracing::warn!(%error, "a dead letter is stored, but not copied to other namespaces");
+        if matches!(error, BlobError::Unavailable(_)) {
+            return;
         }
     }
-    Ok(())
 }

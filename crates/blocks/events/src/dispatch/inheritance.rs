@@ -118,11 +118,12 @@ impl Heir<'_> {
     }
 
     async fn commit(&self, plan: Plan) -> Result<u64, StoreError> {
-        match save(Arc::clone(&self.start.shared), self.claimed.clone(), plan, Arc::default()).await
+        match save(self.start.shared.space.clone(), self.claimed.clone(), plan, Arc::default())
+            .await
         {
             Saved::At(revision) => Ok(revision),
             Saved::Superseded => Err(StoreError::Held("another dispatcher".to_owned())),
-            Saved::Postponed(_) | Saved::TooLarge => {
+            Saved::NoRoom | Saved::TooLarge => {
                 let why =
                     "there is no room to copy the events that the app's former group still retries";
                 Err(CommitError::Full(why.to_owned()).into())

@@ -48,7 +48,6 @@ mod urgent;
 pub(crate) use start::{Claimed, Start, run};
 
 use crate::{
-    broker::Shared,
     claim_check::{granted::inline_dead_letters, referrers},
     delivery::{Command, Machine, Runner},
     error::StoreError,
@@ -370,11 +369,17 @@ impl Dispatcher {
             return;
         }
         self.next_commit_at = now.plus(COMMIT_INTERVAL);
-        let plan = self.ledger.plan(room, self.changes_max);
+        let mut plan = self.ledger.plan(room, self.changes_max);
         (self.saving_up_to, self.saving_since) = ((plan.floor, plan.covers), now);
         let shared = Arc::clone(&self.start.shared);
+        let claimed = self.claimed.clone();
         let failing = Arc::clone(&self.failing);
-        self.saving = Some(Box::pin(save(shared, self.claimed.clone(), plan, failing)));
+        self.saving = Some(Box::pin(async move {
+            if !plan.makes_room {
+                Box::pin(inline_dead_letters(&shared, &mut plan.writes)).await;
+            }
+            save(shared.space.clone(), claimed, plan, failing).await
+        }));
     }
 
     /// Whether the next commit should start without waiting for more verdicts.
@@ -401,9 +406,9 @@ impl Dispatcher {
                 }
             }
             Saved::Superseded => self.superseded = true,
-            Saved::Postponed(why) => {
+            Saved::NoRoom => {
                 let (topic, group) = (&self.start.topic, &self.start.group);
-                tracing::warn!(%topic, %group, "{why}: failed messages are kept in memory only");
+                tracing::warn!(%topic, %group, "the store is full: failed messages are kept in memory only");
                 self.refused(true);
                 self.full_until = Some(self.now().plus(FULL_PAUSE));
             }
@@ -468,32 +473,21 @@ async fn read_page(
 }
 
 /// How a commit ended.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 enum Saved {
     /// Durable, at this revision.
     At(u64),
     /// The group was claimed by another dispatcher, or deleted.
     Superseded,
-    /// Copies of messages cannot be stored now, for this reason; nothing was changed.
-    Postponed(String),
+    /// The store is full; nothing was changed.
+    NoRoom,
     /// The commit exceeds a limit of the key space; nothing was changed.
     TooLarge,
 }
 
 /// Commits `plan`, fenced by the claim. Retries for as long as the store is unavailable, since later commits build on
 /// this one; `failing` is set meanwhile.
-async fn save(
-    shared: Arc<Shared>,
-    claimed: Claimed,
-    mut plan: Plan,
-    failing: Arc<AtomicBool>,
-) -> Saved {
-    if !plan.makes_room
-        && let Err(outage) = Box::pin(inline_dead_letters(&shared, &mut plan.writes)).await
-    {
-        return Saved::Postponed(outage.to_string());
-    }
-    let space = &shared.space;
+async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBool>) -> Saved {
     let mut pauses = SAVE_PAUSES;
     loop {
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
@@ -507,7 +501,7 @@ async fn save(
                 }
                 Err(TransactError::Refused(NotHolder)) => return Saved::Superseded,
                 Err(TransactError::Commit(CommitError::Full(_))) if !plan.makes_room => {
-                    return Saved::Postponed("the store is full".to_owned());
+                    return Saved::NoRoom;
                 }
                 Err(TransactError::Commit(error)) if exceeds_limit(&error) => {
                     tracing::error!(%error, "verdicts exceed a limit of the store");

@@ -243,27 +243,27 @@ async fn only_a_granted_topic_keeps_its_payloads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_granted_dead_letter_waits_for_its_payload_and_holds_up_no_other_event() {
-    let setup = Setup::new();
-    let (broker, blobs) = start(&setup);
-    broker.set_grants(Arc::new(Granted("dead")));
-    let expires_at = Some(setup.world.wall().plus(MINUTE));
-    let expiring = NewMessage { expires_at, ..message("large") };
-    broker.publish("t", vec![expiring], setup.soon()).await.unwrap();
-    setup.pass(MINUTE * 2).await;
+async fn a_granted_dead_letter_gets_its_payload_back_unless_the_blob_store_is_down() {
+    for is_down in [false, true] {
+        let setup = Setup::new();
+        let (broker, blobs) = start(&setup);
+        broker.set_grants(Arc::new(Granted("dead")));
+        let expires_at = Some(setup.world.wall().plus(MINUTE));
+        let expiring = NewMessage { expires_at, ..message("large") };
+        broker.publish("t", vec![expiring], setup.soon()).await.unwrap();
+        setup.pass(MINUTE * 2).await;
 
-    blobs.down.store(true, Ordering::Relaxed);
-    let recorder = Recorder::acks(&setup);
-    let asked = SubscribeOptions { dead_letter_topic: Some("dead".into()), ..options("t", "g") };
-    let _handle = subscribe(&broker, asked, &recorder).await;
-    setup.pass(MINUTE).await;
-    setup.publish(&broker, "t", &["tiny"]).await;
-    assert_eq!(recorder.count(1).await[0].text, "tiny");
+        blobs.down.store(is_down, Ordering::Relaxed);
+        let asked =
+            SubscribeOptions { dead_letter_topic: Some("dead".into()), ..options("t", "g") };
+        let _handle = subscribe(&broker, asked, &Recorder::acks(&setup)).await;
+        setup.pass(MINUTE).await;
+        let letters = broker.dead_letters("dead", &Filter::default(), 9).await.unwrap().letters;
+        assert_eq!(letters.len(), 1);
 
-    blobs.down.store(false, Ordering::Relaxed);
-    setup.pass(MINUTE).await;
-    assert_collected(&setup, &blobs).await;
-    let letters = broker.dead_letters("dead", &Filter::default(), 9).await.unwrap().letters;
-    assert_eq!(letters.len(), 1);
-    assert_eq!(broker.payload(&letters[0]).await, Ok("large".into()));
+        blobs.down.store(false, Ordering::Relaxed);
+        setup.pass(MINUTE * 2).await;
+        assert_eq!(blobs.count(), usize::from(is_down));
+        assert_eq!(broker.payload(&letters[0]).await, Ok("large".into()));
+    }
 }

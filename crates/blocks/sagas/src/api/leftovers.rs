@@ -77,7 +77,7 @@ fn skipped(backlogs: Backlogs, former: &str, new: &str) -> Option<Leftover> {
     Some(Leftover {
         name,
         content: "events for a renamed saga",
-        remedy: "keep both names for a while, as \"Renaming a saga\" in the manual describes"
+        remedy: "the new name would never get them: follow \"Renaming a saga\" in the manual"
             .to_owned(),
         waits: Waits::Since(oldest?),
     })
