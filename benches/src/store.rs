@@ -108,12 +108,15 @@ impl Store {
 /// A running task.
 pub(crate) struct Started<T>(tokio::task::JoinHandle<Result<T>>);
 
-/// Waits until no data is only in memory and the index has not been written for a second; at most for `limit`.
+/// A merge that drops deleted rows can read for seconds without writing.
+const QUIET: Duration = Duration::from_secs(8);
+
+/// Waits until no data is only in memory and the index has not been written for [`QUIET`]; at most for `limit`.
 pub(crate) fn settled(engine: &Local, limit: Duration) -> EngineStats {
     let begun = Instant::now();
     let mut quiet_since = Instant::now();
     let mut last = engine.stats();
-    while begun.elapsed() < limit && quiet_since.elapsed() < Duration::from_secs(1) {
+    while begun.elapsed() < limit && quiet_since.elapsed() < QUIET {
         thread::sleep(Duration::from_millis(50));
         let figures = engine.stats();
         let still = figures.layer_bytes + figures.sealed_bytes == 0

@@ -12,7 +12,10 @@ use crate::{
 };
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use std::{thread, time::Duration};
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
 
 const TOPICS: u64 = 100_000;
 /// In each topic.
@@ -21,6 +24,8 @@ const SUBSCRIPTIONS: u64 = 10_000;
 const CONNECTIONS: u64 = 32;
 const ROUNDS: usize = 7;
 const ROUND: Duration = Duration::from_millis(1_500);
+const SUBSCRIBED_WITHIN: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(100);
 const FLAGS: [&str; 2] = ["--app-id", "many"];
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
@@ -38,8 +43,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         filling.into_iter().try_for_each(|one| one.join().ok().context("a thread panicked")?)
     })?;
     server.stop()?;
-    let (full, start) = outrigger_timed(&many, &flags)?;
-    ensure_subscribed(&full)?;
+    let (full, ready) = outrigger_timed(&many, &flags)?;
+    let start = ready + wait_subscribed(&full)?;
     let (empty, _) = outrigger_timed(&none, &FLAGS)?;
     let [mut ours, mut beside] = <[Side; 2]>::default();
     for _ in 0..ROUNDS {
@@ -68,14 +73,21 @@ pub(crate) fn subscriptions() -> String {
     (0..part(SUBSCRIPTIONS)).map(one).collect::<Value>().to_string()
 }
 
-/// Fails unless every subscription is served: the runtime also becomes ready when opening them takes too long.
-fn ensure_subscribed(server: &Server) -> Result<()> {
+/// Returns how much longer it takes until every subscription is served. The runtime becomes ready without waiting long for them.
+fn wait_subscribed(server: &Server) -> Result<Duration> {
     let mut wire = Wire::open(server.port, Protocol::Http)?;
-    wire.exchange(&request("GET", "/v1.0/metadata", &[], b""))?;
-    let answer = String::from_utf8_lossy(wire.response());
-    let served = answer.matches("subscribed-").count() - answer.matches("notServed").count();
-    ensure!(served as u64 == part(SUBSCRIPTIONS), "only {served} subscriptions are served");
-    Ok(())
+    let begun = Instant::now();
+    loop {
+        let waited = begun.elapsed();
+        wire.exchange(&request("GET", "/v1.0/metadata", &[], b""))?;
+        let answer = String::from_utf8_lossy(wire.response());
+        let served = answer.matches("subscribed-").count() - answer.matches("notServed").count();
+        if served as u64 == part(SUBSCRIPTIONS) {
+            return Ok(waited);
+        }
+        ensure!(waited < SUBSCRIBED_WITHIN, "only {served} subscriptions are served");
+        thread::sleep(POLL);
+    }
 }
 
 /// Fills this connection's share of the topics, starting at `first`.
