@@ -51,6 +51,7 @@ fn readers(
             readers.entry(topic.to_owned()).or_default().insert(reader);
         }
     };
+    // A runtime without an app opens no declared subscription.
     for subscription in built.subscriptions.iter().filter(|_| app.channel.is_some()) {
         add(&subscription.pubsub_name, &subscription.topic, "the app's subscription".to_owned());
     }
