@@ -25,7 +25,7 @@ use std::{
     path::Path,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU32, AtomicU64},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize},
     },
     time::Duration,
 };
@@ -136,6 +136,8 @@ pub struct Cluster {
     pub(crate) lagging_ticks: AtomicU32,
     /// Whether the last entries or rows from the leader were refused for lack of room.
     pub(crate) lacks_room: AtomicBool,
+    /// See [`Cluster::want_voters`]; 0 until then.
+    pub(crate) voters_wanted: AtomicUsize,
     /// The queues of commits that this node sequences, and of commits that it forwards to the leader.
     pub(crate) proposed: mpsc::Sender<Queued>,
     pub(crate) forwarded: mpsc::Sender<Queued>,
@@ -200,6 +202,7 @@ impl Cluster {
             leader_commit: AtomicU64::new(0),
             lagging_ticks: AtomicU32::new(0),
             lacks_room: AtomicBool::new(false),
+            voters_wanted: AtomicUsize::new(0),
             proposed,
             forwarded,
             reads,

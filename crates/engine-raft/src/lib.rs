@@ -23,6 +23,7 @@
 //! | `commits`, `reads` | the way of a commit, and of a linearizable read |
 //! | `leadership`, `members` | who leads; joining, promotion and removal |
 //! | `health` | which nodes reach each other and have sound disks; a leader that cannot serve gives way |
+//! | `readiness` | whether the cluster can count on a node that has started |
 //! | `clock` | the cluster's time |
 //! | `history` | which entries stay in memory, for slow nodes and for backups |
 //! | `machine`, `log` | the applied state with the sequencer; the Raft log |
@@ -49,6 +50,7 @@ mod messages;
 mod network;
 mod pieces;
 mod planted;
+mod readiness;
 mod reads;
 mod records;
 mod runtime;
@@ -64,4 +66,5 @@ pub use cluster::{Blocking, Cluster, Options};
 pub use founding::{found, is_new, join, recover};
 pub use messages::{Command, Health, Member, NodeStatus};
 pub use network::{Transport, command, status};
+pub use readiness::NotReady;
 pub use server::answer_without_cluster;

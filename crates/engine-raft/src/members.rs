@@ -11,11 +11,13 @@ use openraft::ChangeMembers;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
 /// Maximum number of members, voters and learners together.
 const MEMBERS_MAX: usize = 9;
+/// Maximum number of voters.
+const VOTERS_MAX: usize = 5;
 /// A learner has caught up when it lacks at most this many entries.
 const LAG_MAX: u64 = 100;
 /// How many election timeouts a command may take.
@@ -75,7 +77,7 @@ impl Membership {
             }
         }
         // Two voters are less available than one, and four no more than three.
-        self.grow_to(if self.voters.len() <= 3 { 3 } else { 5 })
+        self.grow_to(if self.voters.len() <= 3 { 3 } else { VOTERS_MAX })
     }
 }
 
@@ -161,7 +163,10 @@ impl Cluster {
                 let lacking = || {
                     refused("five voters need three voters and two learners that have caught up")
                 };
-                self.change(|membership| membership.grow_to(5).map(Some).ok_or_else(lacking)).await
+                self.change(|membership| {
+                    membership.grow_to(VOTERS_MAX).map(Some).ok_or_else(lacking)
+                })
+                .await
             }
             Command::Remove { node } => {
                 self.change(|membership| {
@@ -243,6 +248,20 @@ impl Cluster {
         outcome
     }
 
+    /// Says how many voters the cluster is meant to have. With five, this node asks for [`Command::Promote`] as soon as there
+    /// are enough members. No voter is ever removed for it.
+    pub fn want_voters(&self, count: usize) {
+        self.voters_wanted.store(count, Ordering::Relaxed);
+    }
+
+    fn wants_promotion(&self) -> bool {
+        if self.voters_wanted.load(Ordering::Relaxed) < VOTERS_MAX {
+            return false;
+        }
+        let members = self.members();
+        members.len() >= VOTERS_MAX && members.iter().filter(|it| it.is_voter).count() < VOTERS_MAX
+    }
+
     /// Registers this node as a member and, on the leader, promotes and replaces other members.
     pub(crate) async fn maintain_members(self: Arc<Self>) -> io::Result<()> {
         // A node that was removed does not request to join again, nor after a restart. One that is still joining has the data
@@ -254,6 +273,10 @@ impl Cluster {
             let mut outcome = if was_listed || is_removed { Ok(()) } else { self.announce().await };
             if let Route::Here { .. } = self.route() {
                 outcome = self.change(|membership| Ok(membership.next_change())).await;
+            }
+            // Any node asks, because a cluster grows before its leader is restarted with the new setting.
+            if outcome.is_ok() && self.wants_promotion() {
+                outcome = Box::pin(self.execute_command(Command::Promote, true)).await;
             }
             if let Err(error) = outcome {
                 tracing::debug!(%error, "the members of the cluster were not changed");

@@ -7,6 +7,7 @@ mod giving_way;
 mod hosts;
 mod load;
 mod operations;
+mod readiness;
 mod slow_links;
 mod storage_suite;
 
