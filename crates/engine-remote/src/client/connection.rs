@@ -22,7 +22,7 @@ use std::{
 };
 use tokio::{
     net::UnixStream,
-    sync::{Semaphore, oneshot},
+    sync::{Semaphore, SetOnce, oneshot},
 };
 
 /// The request budget is counted in units of this many bytes.
@@ -47,6 +47,8 @@ pub(crate) struct Connection {
     deferred: AtomicU64,
     /// Whether there was a call since the last heartbeat.
     used: AtomicBool,
+    /// Set when the connection is only to finish the calls and snapshots that it has.
+    pub(crate) retired: SetOnce<()>,
 }
 
 struct Caller {
@@ -78,6 +80,7 @@ impl Connection {
             ids: AtomicU64::new(1),
             deferred: AtomicU64::new(0),
             used: AtomicBool::new(true),
+            retired: SetOnce::new(),
         };
         Ok((Arc::new(connection), receiver))
     }
@@ -185,11 +188,13 @@ impl Connection {
             return Ok(());
         }
         match Response::take(&frame).map_err(io::Error::other)? {
+            Response::Leaving {} => self.close(NoResponse::Unsent),
+            // A watch must not report a change before the holder that is read now has it.
+            _ if self.retired.initialized() => {}
             Response::Changed { watch, revision } => state.observe_change(watch, revision),
             Response::Heartbeat { heartbeat } => {
                 state.observe_heartbeat(heartbeat, asked.pop_front(), world)
             }
-            Response::Leaving {} => self.close(NoResponse::Unsent),
             _ => {}
         }
         Ok(())

@@ -26,12 +26,15 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 use tokio::sync::watch::{Receiver, Sender, channel};
 
 const NO_RESPONSE: &str =
     "the process that holds the data does not answer, or waits for its disk or database";
 const UNEXPECTED_RESPONSE: &str = "the response does not match the request";
+/// How often a retired connection is checked for remaining users.
+const RETIRED_POLL: Duration = Duration::from_millis(10);
 
 /// The state that all calls of a follower share.
 pub(crate) struct Follower {
@@ -110,6 +113,21 @@ impl Follower {
     pub(crate) fn follow(&self, connection: Arc<Connection>) {
         self.state.attach(&connection);
         self.engine.send_replace(Engine::At(Route::Remote(connection)));
+    }
+
+    /// See [`crate::Shared::reconnect`].
+    pub(crate) async fn reconnect(&self, grace: Duration) {
+        let old = match &*self.engine.borrow() {
+            Engine::At(Route::Remote(connection)) if connection.retired.set(()).is_ok() => {
+                Arc::downgrade(connection)
+            }
+            _ => return,
+        };
+        let until = Deadline::after(&*self.world, grace);
+        // Each call and snapshot has a reference, and the last one is that of the task that receives.
+        while old.strong_count() > 1 && !until.expired(self.world.mono()) {
+            self.world.sleep(RETIRED_POLL).await;
+        }
     }
 
     pub(crate) fn set_missing(&self, why: Option<&str>) {

@@ -166,7 +166,7 @@ impl Task {
                 Role::Holds(opened, listener) => return self.hold(opened, listener).await,
                 Role::Follows(connection, receiver) => {
                     let begun = self.world.mono();
-                    if self.receive(&connection, receiver).await {
+                    if self.receive(connection, receiver).await {
                         return self.follower.close("the data folder was closed");
                     }
                     self.follower.set_missing(None);
@@ -204,12 +204,20 @@ impl Task {
         }
     }
 
-    /// Receives until the connection ends. Returns `true` if this process is closing the folder.
-    async fn receive(&mut self, connection: &Connection, receiver: FrameReceiver) -> bool {
+    /// Receives until the connection ends or is retired. Returns `true` if this process is closing the folder.
+    async fn receive(&mut self, connection: Arc<Connection>, receiver: FrameReceiver) -> bool {
+        let follower = Arc::clone(&self.follower);
+        let owned = Arc::clone(&connection);
+        let mut running =
+            Box::pin(async move { owned.run(receiver, &follower.state, &*follower.world).await });
         tokio::select! {
             biased;
             _closing = self.closing.wait_for(Option::is_some) => true,
-            ended = connection.run(receiver, &self.follower.state, &*self.world) => {
+            _ = connection.retired.wait() => {
+                drop(self.world.spawn("retired connection", Box::pin(async { drop(running.await) })));
+                false
+            }
+            ended = &mut running => {
                 let reason = ended.err().map(|error| error.to_string());
                 tracing::debug!(reason, "the process that held the data folder is gone");
                 false

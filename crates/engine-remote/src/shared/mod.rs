@@ -86,6 +86,12 @@ impl Shared {
         Ok(Arc::new(Self { follower, failover, is_elsewhere: true }))
     }
 
+    /// Makes a new connection for all further calls, because the proxy now leads to another host. Snapshots cannot move, so
+    /// the old connection stays open until the proxy closes it. Returns when nothing uses it any more, or after `grace`.
+    pub async fn reconnect(&self, grace: Duration) {
+        self.follower.reconnect(grace).await;
+    }
+
     /// Why no holder is known; `None` while there is one, or once this process has given up.
     #[must_use]
     pub fn missing(&self) -> Option<String> {

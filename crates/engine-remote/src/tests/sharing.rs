@@ -118,6 +118,27 @@ async fn a_holder_that_leaves_hands_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_planned_reconnection_waits_for_snapshots() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = world();
+    let first = share(folder.path(), &world).await.unwrap();
+    let second = share(folder.path(), &world).await.unwrap();
+    let pinned = second.snapshot(Level::Linearizable).await.unwrap();
+    assert!(pinned.get(b"a").await.unwrap().is_none());
+    let mut watch = second.watch(KeyRange::prefix("a"));
+
+    let mut reconnecting = Box::pin(second.reconnect(Duration::from_secs(3_600)));
+    assert_eq!((&mut reconnecting).now_or_never(), None);
+    let revision = write(&*first, vec![put("a", "1")]).await.unwrap().revision;
+    while watch.changed().await < revision {}
+    assert!(pinned.get(b"a").await.unwrap().is_none());
+    assert_eq!((&mut reconnecting).now_or_never(), None);
+    drop(pinned);
+    reconnecting.await;
+    assert!(text(&*second, "a").await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watches_outlive_their_holder_and_snapshots_do_not() {
     let folder = tempfile::tempdir().unwrap();
     let world = world();
