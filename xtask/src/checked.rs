@@ -23,7 +23,7 @@ const HARNESS: [&str; 2] = ["--quiet", "--show-output"];
 pub(crate) struct TestProgram {
     /// The name of its target.
     pub(crate) name: String,
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The folder of its package.
     package: PathBuf,
 }
@@ -31,7 +31,12 @@ pub(crate) struct TestProgram {
 impl TestProgram {
     /// Runs it as `cargo test` would.
     pub(crate) fn command(&self) -> Command {
-        let mut command = shell::command(&self.path.to_string_lossy(), &HARNESS);
+        self.with_options(Command::new(&self.path))
+    }
+
+    /// Completes `command`, which starts this program.
+    pub(crate) fn with_options(&self, mut command: Command) -> Command {
+        command.args(HARNESS).stdin(Stdio::null());
         command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
         command
     }
@@ -39,6 +44,11 @@ impl TestProgram {
     /// Whether it belongs to the package `tests`, and so needs the binary and real servers.
     pub(crate) fn is_end_to_end(&self) -> bool {
         shell::root().is_ok_and(|root| self.package == root.join("tests"))
+    }
+
+    /// Whether it runs only on the test cluster.
+    pub(crate) fn needs_pods(&self) -> bool {
+        self.is_end_to_end() && self.name == "kubernetes"
     }
 }
 

@@ -8,6 +8,7 @@ mod bench;
 mod book;
 mod checked;
 mod clients;
+mod cluster;
 mod console;
 mod deny;
 mod dist;
@@ -42,6 +43,7 @@ usage: cargo xtask VERB
   console         build the page of the web console; --check only checks it
   console --journeys  use the console in Chromium, and write docs/console.png
   clients         lint, type-check and test the client libraries
+  cluster         a Kubernetes cluster with real pods, for tests; lists its own verbs
   examples        run every example and compare what it says with what it promises
   bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/results.md
   bench --check   compare the stable figures (memory, threads, flushes) with benches/ranges.json
@@ -67,6 +69,10 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     let verb = arguments.first().map_or("", String::as_str);
     let rest = arguments.get(1..).unwrap_or_default();
     let flag = |name: &str| rest.iter().any(|argument| argument == name);
+    if verb == "cluster" {
+        // It also runs as a user who cannot enter the tree.
+        return cluster::run(rest);
+    }
     shell::enter_root()?;
     match verb {
         "tidy" => tidy::run(),

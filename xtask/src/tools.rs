@@ -4,6 +4,7 @@
 //! installed only when a program is missing and only by root. Another user is told the one command to run, and the tests
 //! that need those programs are skipped. A tool that is there already costs a file comparison.
 
+pub(crate) mod cluster;
 pub(crate) mod generators;
 mod maven;
 
@@ -52,8 +53,7 @@ pub(crate) fn install() -> Result<()> {
     }
     conda("valkey", &["valkey-server=9.1.0"])?;
     conda("vault", &["vault=2.0.1"])?;
-    conda("kubernetes", &["kubernetes-server=1.34.3", "etcd=3.4.16"])?;
-    conda("helm", &["kubernetes-helm=4.2.0"])?;
+    cluster::control_plane_and_helm()?;
     conda("oauth2-proxy", &["oauth2-proxy=7.15.1"])?;
     cargo_deny()?;
     clients()

@@ -2,7 +2,7 @@
 //! it can run alone: `cargo xtask test --long recovery seeds`.
 
 use super::{
-    generators, platforms, rust_client, slow,
+    generators, kubernetes, platforms, rust_client, slow,
     tally::{self, Tally},
     with_binary,
 };
@@ -57,6 +57,11 @@ const PARTS: &[Part] = &[
         name: "failover",
         about: "connectors while servers with several nodes fail",
         run: failover,
+    },
+    Part {
+        name: "kubernetes",
+        about: "the chart, the controller and the store on real pods",
+        run: kubernetes::run,
     },
     Part {
         name: "recovery",
@@ -137,8 +142,9 @@ fn features() -> Result<Tally> {
             ["check", "--package", package, "--no-default-features", "--features", features];
         checked::without_warnings(&mut checked::linted("quick", &arguments))
     };
-    // Of the features, only `postgres` changes the crates above the connectors.
+    // Of the connectors' features, only `postgres` changes the crates above them.
     check("outrigger", "")?;
+    check("outrigger", "controller")?;
     check("outrigger", "postgres")?;
     for feature in ["redis", "cassandra", "kafka", "nats", "vault", "kubernetes"] {
         check("outrigger-connectors", feature)?;
@@ -175,7 +181,7 @@ fn figures() -> Result<Tally> {
 }
 
 /// Builds the release binary, and the end-to-end tests with their tools.
-fn release_and_tests() -> Result<(PathBuf, Vec<TestProgram>)> {
+pub(super) fn release_and_tests() -> Result<(PathBuf, Vec<TestProgram>)> {
     tools::install()?;
     shell::run(&mut shell::cargo(&["build", "--release", "--locked"]))?;
     Ok((shell::release_binary()?, checked::test_programs()?))
@@ -185,7 +191,9 @@ fn release() -> Result<Tally> {
     let (binary, programs) = release_and_tests()?;
     rust_client()?;
     let mut sum = Tally::default();
-    for program in programs.iter().filter(|program| program.is_end_to_end()) {
+    for program in
+        programs.iter().filter(|program| program.is_end_to_end() && !program.needs_pods())
+    {
         sum.add(tally::run(&mut with_binary(program, &binary)?)?);
     }
     Ok(sum)

@@ -22,6 +22,7 @@
 //! Tests are counted across all steps; the last line is the sum.
 
 mod generators;
+mod kubernetes;
 pub(crate) mod long;
 mod platforms;
 mod slow;
@@ -167,7 +168,9 @@ fn rust_client() -> Result<()> {
 
 fn end_to_end(programs: &[TestProgram], binary: &Path) -> Result<Tally> {
     let mut tally = Tally::default();
-    for program in programs.iter().filter(|program| program.is_end_to_end()) {
+    for program in
+        programs.iter().filter(|program| program.is_end_to_end() && !program.needs_pods())
+    {
         tally.add(tally::run(slow::leave_out(program, &mut with_binary(program, binary)?))?);
     }
     Ok(tally)

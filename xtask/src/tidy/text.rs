@@ -11,10 +11,12 @@ const LINES_MAX: usize = 800;
 const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
 
 /// Paths that may name the foreign API: the wire-level crates, documentation, tests and examples.
-const FOREIGN_WORD_HOMES: [&str; 21] = [
+const FOREIGN_WORD_HOMES: [&str; 23] = [
     "crates/server/",
     "crates/command/",
     "crates/node/",
+    "crates/controller/",
+    "crates/kubernetes/",
     "crates/connectors/",
     "crates/blocks/cryptography/",
     "crates/blocks/secrets/",

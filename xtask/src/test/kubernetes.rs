@@ -1,0 +1,57 @@
+//! The part `kubernetes` of the long tests: the test program of that name, on a new [test cluster](crate::cluster).
+
+use super::{
+    long::{FIRST_BUILD, release_and_tests},
+    tally::{self, Tally},
+};
+use crate::{
+    checked::{self, TestProgram},
+    cluster, shell,
+};
+use anyhow::{Context, Result};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The commit whose chart is in `tests/released/chart`.
+const RELEASE: &str = "1ef97646";
+
+pub(super) fn run() -> Result<Tally> {
+    if !cfg!(target_os = "linux") || !shell::is_root() {
+        return Ok(Tally::of_skipped("kubernetes", "the test cluster needs Linux and root"));
+    }
+    let (binary, programs) = release_and_tests()?;
+    let program = programs.iter().find(|program| program.needs_pods());
+    let program = program.context("no test program `kubernetes`")?;
+    let released = released_binary()?;
+    cluster::up()?;
+    let tally = deploy_and_test(program, &binary, &released);
+    cluster::down()?;
+    tally
+}
+
+fn deploy_and_test(program: &TestProgram, binary: &Path, released: &Path) -> Result<Tally> {
+    cluster::load_image("outrigger:released", released)?;
+    cluster::load_image("pod-app:test", &checked::program("pod-app")?)?;
+    cluster::deploy(binary)?;
+    let mut command = program.with_options(cluster::command(&program.path)?);
+    // The tests stop parts of the cluster that all of them use.
+    tally::run(command.arg("--test-threads=1").env("OUTRIGGER_BIN", binary))
+}
+
+/// The binary that `OUTRIGGER_OLD_BIN` names, or else the release, built from the repository's history.
+fn released_binary() -> Result<PathBuf> {
+    if let Some(named) = std::env::var_os("OUTRIGGER_OLD_BIN") {
+        return Ok(fs::canonicalize(named)?);
+    }
+    let folder = shell::target()?.join(format!("release-{RELEASE}"));
+    let archive = folder.join("source.tar");
+    fs::create_dir_all(&folder)?;
+    shell::run(shell::command("git", &["archive", RELEASE, "--output"]).arg(&archive))
+        .context("without the history, set OUTRIGGER_OLD_BIN to the released binary")?;
+    shell::run(shell::command("tar", &["-xf"]).arg(&archive).arg("-C").arg(&folder))?;
+    let mut build = shell::cargo(&["build", "--locked", "--target-dir", "target"]);
+    shell::run(build.args(FIRST_BUILD).current_dir(&folder))?;
+    Ok(folder.join("target/quick/outrigger"))
+}
