@@ -27,6 +27,19 @@ spec:
         dapr.io/app-port: "8080"
     spec:
       terminationGracePeriodSeconds: 30
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: "orders"}
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: "orders"}
       containers:
         - name: app
           image: "orders:1.0"
@@ -62,6 +75,7 @@ spec:
               valueFrom: {secretKeyRef: {name: "outrigger", key: cluster-previous-secret, optional: true}}
             - name: OUTRIGGER_ADMIN_TOKEN
               valueFrom: {secretKeyRef: {name: "outrigger", key: admin-token, optional: true}}
+            - {name: OUTRIGGER_READY_WITH_STORE, value: "true"}
             - name: OUTRIGGER_STORE
               value: outrigger://outrigger-0.outrigger.$(NAMESPACE).svc:50002,outrigger-1.outrigger.$(NAMESPACE).svc:50002,outrigger-2.outrigger.$(NAMESPACE).svc:50002
             - {name: OUTRIGGER_DATA_DIR, value: /tmp/outrigger}

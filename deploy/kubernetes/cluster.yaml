@@ -36,12 +36,15 @@ spec:
   replicas: 3
   # The first node founds the cluster only once all others answer.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # Sidecars of an earlier release find a restarted node only through DNS. Two of these waits outlast a cache of 30 seconds.
+  minReadySeconds: 15
   selector:
     matchLabels: {app.kubernetes.io/name: outrigger, app.kubernetes.io/instance: "outrigger"}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: outrigger, app.kubernetes.io/instance: "outrigger"}
+      labels:
+        app.kubernetes.io/instance: outrigger
+        app.kubernetes.io/name: outrigger
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -93,7 +96,9 @@ spec:
               valueFrom: {secretKeyRef: {name: "outrigger", key: cluster-previous-secret, optional: true}}
             - name: OUTRIGGER_ADMIN_TOKEN
               valueFrom: {secretKeyRef: {name: "outrigger", key: admin-token, optional: true}}
+            - {name: OUTRIGGER_READY_WITH_STORE, value: "true"}
             - {name: OUTRIGGER_DATA_DIR, value: /var/lib/outrigger/data}
+            - {name: OUTRIGGER_CLUSTER_VOTERS, value: "3"}
           ports:
             - {name: peer, containerPort: 50002}
             - {name: health, containerPort: 3501}
@@ -113,7 +118,7 @@ spec:
             httpGet: {path: /v1.0/healthz, port: 3501}
             periodSeconds: 1
             timeoutSeconds: 1
-            failureThreshold: 5
+            failureThreshold: 3
           resources:
             requests:
               cpu: 250m

@@ -13,7 +13,7 @@ const APPS: &str = include_str!("../../deploy/kubernetes/apps.yaml");
 const CLUSTER: &str = include_str!("../../deploy/kubernetes/cluster.yaml");
 const CORE: &str = "/api/v1/namespaces/shop";
 
-fn stdout(output: Output) -> Result<String> {
+pub(super) fn stdout(output: Output) -> Result<String> {
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }
@@ -31,7 +31,7 @@ fn inject(input: &str) -> Result<String> {
     stdout(inject_from("-", input)?)
 }
 
-fn objects(text: &str) -> Vec<Value> {
+pub(super) fn objects(text: &str) -> Vec<Value> {
     let (documents, _) = outrigger_resources::manifests("text".as_ref(), Ok(text.as_bytes()));
     documents.iter().map(outrigger_resources::Manifest::to_json).collect()
 }
@@ -145,6 +145,7 @@ fn the_api_server_accepts_all_of_it_under_the_restricted_policy() -> Result<()> 
         )
     };
     admit(&spec("deployments/outrigger-gateway")?)?;
+    admit(&spec("deployments/outrigger-controller")?)?;
     for spec in [&node, &shop, job, &spec("deployments/orders")?] {
         admit(spec)?;
     }

@@ -16,6 +16,7 @@ mod kafka_logins;
 mod kafka_operations;
 mod kafka_start;
 mod kubernetes;
+mod kubernetes_chart;
 mod locks;
 mod metadata;
 mod namespaces;

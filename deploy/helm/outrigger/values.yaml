@@ -20,6 +20,12 @@ storage:
 # required: each node on a machine of its own. preferred: for trials with fewer machines.
 antiAffinity: required
 
+# required: the nodes are spread evenly over at least three zones, or wait. preferred: where possible.
+zoneSpread: preferred
+
+# Of the nodes' and the controller's pods.
+priorityClassName: ""
+
 # Of the nodes' pods.
 resources:
   requests:
@@ -28,8 +34,49 @@ resources:
 nodeSelector: {}
 tolerations: []
 extraArgs: []
+podLabels: {}
+podAnnotations: {}
+# An existing service account, such as one with a cloud identity for backups.
+serviceAccountName: ""
 
-# A gateway for the routes in the ConfigMap outrigger-resources.
+# Scheduled backups of the store.
+backups:
+  # s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the name of a folder on the claim. Empty: no backups.
+  to: ""
+  # For a folder: an existing claim that all nodes can mount (ReadWriteMany).
+  claim: ""
+  # For a bucket: a Secret whose keys become variables of the nodes, such as AWS_ACCESS_KEY_ID.
+  secret: ""
+  # Public age keys to which backups are encrypted.
+  recipients: []
+  # The time between incremental backups, the time between full backups, and how far back a restore can go.
+  every: 1m
+  fullEvery: 1d
+  keep: 7d
+
+# It injects sidecars, and serves Components and other resources to them. One release in a Kubernetes cluster can have it.
+controller:
+  # true, false or auto. With auto, `helm install` adds the controller unless another release has it, `helm upgrade` keeps what
+  # the release has, and `helm template` and Argo CD leave the controller out.
+  enabled: auto
+  replicas: 2
+  logLevel: info
+  resources:
+    requests:
+      cpu: 50m
+      memory: 160Mi
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+  # Of injected sidecars, unless a pod's annotations say otherwise. Empty: requests of 50m and 64Mi.
+  sidecarResources: {}
+  sidecarPullPolicy: ""
+
+# Existing namespaces whose service account `default` may read their Secrets, through the secret store `kubernetes`.
+secretReader:
+  namespaces: []
+
+# Without the controller: a gateway for the routes in the ConfigMap outrigger-resources.
 gateway:
   enabled: false
   replicas: 2
@@ -41,7 +88,7 @@ gateway:
   resources: {}
   extraArgs: []
 
-# Apps by their ids. Each gets a Deployment with the sidecar, and a disruption budget.
+# Apps by their ids. Each gets a Deployment with a sidecar that does not use the controller, and a disruption budget.
 #   orders:
 #     image: orders:1.0   # has to run as a user other than root
 #     port: 8080
@@ -50,4 +97,5 @@ gateway:
 #     autoscale: {min: 0, max: 10, backlog: 100}
 #     env: []
 #     resources: {}
+#     sidecarResources: {requests: {cpu: 50m, memory: 64Mi}}
 apps: {}

@@ -59,6 +59,8 @@ impl Kubernetes {
             ("service-account-issuer", "https://kubernetes.default.svc".to_owned()),
             ("service-account-key-file", file("accounts.key")),
             ("service-account-signing-key-file", file("accounts.key")),
+            // A webhook is called at its pods, of which there are none. A Service's address could be another machine's.
+            ("enable-aggregator-routing", "true".to_owned()),
             ("service-cluster-ip-range", "10.0.0.0/24".to_owned()),
         ] {
             server.arg(format!("--{flag}={value}"));

@@ -34,6 +34,9 @@ spec:
       {{- with $.Values.imagePullSecrets }}
       imagePullSecrets: {{ toJson . }}
       {{- end }}
+      affinity:
+        podAntiAffinity:
+          {{- include "outrigger.spread" $labels | nindent 10 }}
       containers:
         - name: app
           image: {{ quote $app.image }}
@@ -67,14 +70,17 @@ spec:
           env:
             {{- include "outrigger.env" $ | nindent 12 }}
             - name: OUTRIGGER_STORE
-              value: outrigger://{{ include "outrigger.addresses" $ }}
+              value: {{ include "outrigger.store" $ }}
             - {name: OUTRIGGER_DATA_DIR, value: /tmp/outrigger}
             # Kubernetes sets it to a URL in a namespace that has a Service named `app`.
             - {name: APP_PORT, value: ""}
           ports:
             - {name: dapr-health, containerPort: 3501}
             - {name: dapr-metrics, containerPort: 9090}
-          {{- include "outrigger.probes" 180 | nindent 10 }}
+          {{- with $app.sidecarResources }}
+          resources: {{ toJson . }}
+          {{- end }}
+          {{- include "outrigger.probes" (dict "start" 180 "unready" 5) | nindent 10 }}
           securityContext:
             readOnlyRootFilesystem: true
             {{- include "outrigger.securityContext" $ | nindent 12 }}

@@ -1,9 +1,23 @@
-{{- $labels := include "outrigger.labels" . -}}
+{{- $labels := include "outrigger.labels" . }}
+{{- $hasController := include "outrigger.controller.enabled" . }}
+{{- $backups := .Values.backups | default dict }}
+{{- if and (not $backups.to) (or $backups.claim $backups.secret $backups.recipients) }}
+{{- fail "backups.to is empty, so no backup would be taken; set it, or remove the other values of backups" }}
+{{- end }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $pods := dig "status" "replicas" 0 $installed | int }}
+{{- if gt $pods (int .Values.replicas) }}
+{{- fail (printf "the store has %d nodes, and deleted nodes would still count for its majority; set replicas=%d, or first take nodes out with `kubectl scale` and `outrigger cluster remove`" $pods $pods) }}
+{{- end -}}
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}
   labels: {{ $labels }}
+  {{- if $hasController }}
+  annotations:
+    outrigger.dev/has-controller: "true"
+  {{- end }}
 spec:
   clusterIP: None
   # Nodes have to find each other before any of them is ready.
@@ -33,14 +47,25 @@ spec:
   replicas: {{ .Values.replicas }}
   # The first node founds the cluster only once all others answer.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # Sidecars of an earlier release find a restarted node only through DNS. Two of these waits outlast a cache of 30 seconds.
+  minReadySeconds: 15
   selector:
     matchLabels: {{ $labels }}
   template:
     metadata:
-      labels: {{ $labels }}
+      labels:
+        {{- merge (fromYaml $labels) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
-      automountServiceAccountToken: false
+      {{- if or $hasController .Values.serviceAccountName }}
+      serviceAccountName: {{ include "outrigger.storeAccount" . }}
+      {{- else if eq (dig "spec" "template" "spec" "serviceAccountName" "" $installed | quote) (include "outrigger.storeAccount" .) }}
+      # If the field were only left out, Kubernetes would keep the account that this upgrade deletes.
+      serviceAccountName: default
+      {{- end }}
+      automountServiceAccountToken: {{ not (empty $hasController) }}
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -49,7 +74,7 @@ spec:
         fsGroup: 65532
         # Otherwise each mount makes the private keys readable for the group.
         fsGroupChangePolicy: OnRootMismatch
-      {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" }}
+      {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
       {{- if $value }}
       {{ $key }}: {{ toJson $value }}
       {{- end }}
@@ -62,14 +87,16 @@ spec:
               labelSelector:
                 matchLabels: {{ $labels }}
           {{- end }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: {{ . }}
-                labelSelector:
-                  matchLabels: {{ $labels }}
-            {{- end }}
+          {{- include "outrigger.spread" $labels | nindent 10 }}
+      {{- if eq (toString .Values.zoneSpread) "required" }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          minDomains: 3
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: {{ $labels }}
+      {{- end }}
       containers:
         - name: outrigger
           image: {{ include "outrigger.image" . }}
@@ -84,18 +111,29 @@ spec:
             - --metrics-listen-address=$(POD_IP)
             - --console-port=3580
             - --log-format=json
+            {{- if $backups.to }}
+            {{- include "outrigger.backupFlags" $backups | nindent 12 }}
+            {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
           env:
             {{- include "outrigger.env" . | nindent 12 }}
             - {name: OUTRIGGER_DATA_DIR, value: /var/lib/outrigger/data}
+            - {name: OUTRIGGER_CLUSTER_VOTERS, value: {{ quote .Values.replicas }}}
+            {{- if $hasController }}
+            - {name: OUTRIGGER_ADMIT_PODS, value: "true"}
+            {{- end }}
+          {{- with $backups.secret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           ports:
             - {name: peer, containerPort: 50002}
             - {name: health, containerPort: 3501}
             - {name: metrics, containerPort: 9090}
           # The first start includes copying the data from the leader.
-          {{- include "outrigger.probes" 1800 | nindent 10 }}
+          {{- include "outrigger.probes" (dict "start" 1800 "unready" 3) | nindent 10 }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
@@ -104,8 +142,14 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/outrigger}
             - {name: scratch, mountPath: /tmp}
+            {{- if $backups.claim }}
+            - {name: backups, mountPath: /backups}
+            {{- end }}
       volumes:
         - {name: scratch, emptyDir: {}}
+        {{- with $backups.claim }}
+        - {name: backups, persistentVolumeClaim: {claimName: {{ quote . }}}}
+        {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

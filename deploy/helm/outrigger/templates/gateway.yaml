@@ -42,6 +42,9 @@ spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{ toJson . }}
       {{- end }}
+      affinity:
+        podAntiAffinity:
+          {{- include "outrigger.spread" $labels | nindent 10 }}
       containers:
         - name: gateway
           image: {{ include "outrigger.image" . }}
@@ -60,7 +63,7 @@ spec:
           env:
             {{- include "outrigger.env" . | nindent 12 }}
             - name: OUTRIGGER_STORE
-              value: outrigger://{{ include "outrigger.addresses" . }}
+              value: {{ include "outrigger.store" . }}
             - {name: OUTRIGGER_DATA_DIR, value: /tmp/outrigger}
             - {name: APP_PORT, value: ""}
           ports:
@@ -69,7 +72,7 @@ spec:
           {{- with .Values.gateway.resources }}
           resources: {{ toJson . }}
           {{- end }}
-          {{- include "outrigger.probes" 180 | nindent 10 }}
+          {{- include "outrigger.probes" (dict "start" 180 "unready" 5) | nindent 10 }}
           # It keeps serving until the Service has dropped it.
           lifecycle:
             preStop:
