@@ -14,6 +14,8 @@ const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 10_000;
 /// The most values in a YAML file, and again the most that its aliases repeat.
 const VALUES_MAX: usize = 5_000_000;
+/// The same in a confined document, which shares its process with those of other authors.
+const CONFINED_VALUES_MAX: usize = 200_000;
 /// The most references in a row.
 const HOPS_MAX: usize = 32;
 
@@ -23,6 +25,8 @@ pub(crate) struct Files {
     trees: boxcar::Vec<File>,
     names: RefCell<BTreeSet<PathBuf>>,
     bytes: Cell<u64>,
+    /// Whether references must stay in the folder of the first file.
+    is_confined: bool,
 }
 
 struct File {
@@ -42,6 +46,10 @@ pub(crate) struct At<'a> {
 }
 
 impl Files {
+    pub(crate) fn confined() -> Self {
+        Self { is_confined: true, ..Self::default() }
+    }
+
     pub(crate) fn open(&self, path: &Path) -> Result<At<'_>, String> {
         self.open_as(path, path)
     }
@@ -87,18 +95,19 @@ impl Files {
             Err(error) if path.extension().is_some_and(|it| it == "json") => Err(error)?,
             Err(_) => {}
         }
+        let values_max = if self.is_confined { CONFINED_VALUES_MAX } else { VALUES_MAX };
         // The reader of resource files does not fit: its limits are for small files, and in YAML 1.1 the country `NO` is false.
         let mut options = serde_saphyr::options! {
             strict_booleans: true,
             with_snippet: false,
             budget: serde_saphyr::budget! {
-                max_events: 2 * VALUES_MAX,
-                max_nodes: VALUES_MAX,
+                max_events: 2 * values_max,
+                max_nodes: values_max,
                 max_depth: 100,
                 enforce_alias_anchor_ratio: false,
             },
         };
-        options.alias_limits.max_total_replayed_events = VALUES_MAX;
+        options.alias_limits.max_total_replayed_events = values_max;
         match serde_saphyr::from_str_with_options(text, options)? {
             // As a schema it would accept everything. It is what a failed template leaves, or a file that is being written.
             Value::Null => Err("it is empty")?,
@@ -138,6 +147,8 @@ impl<'a> At<'a> {
             Self { value: &self.file.tree, ..self }
         } else if file.contains(':') || file.starts_with(['/', '\\']) {
             return Err(format!("$ref {reference} is not a relative path; nothing is fetched"));
+        } else if self.files.is_confined && file.trim_start_matches("./").contains(['/', '\\']) {
+            return Err(format!("$ref {reference} must name a file beside the document"));
         } else {
             let name = self.file.name.with_file_name(&*file);
             self.files.open_as(&self.file.real.with_file_name(&*file), &name)?

@@ -11,7 +11,10 @@ use std::{
 const DETAILS: &str = "google/rpc/error_details.proto";
 
 /// The compiled file, and the paths of all that were read for it.
-pub(crate) fn compile(proto: &Path) -> Result<(FileDescriptor, Vec<PathBuf>), String> {
+pub(crate) fn compile(
+    proto: &Path,
+    search: Search,
+) -> Result<(FileDescriptor, Vec<PathBuf>), String> {
     let failed = |cause: &dyn ToString| format!("{}: {}", proto.display(), cause.to_string());
     // Links are kept, as a mounted ConfigMap changes by them. With `..`, the ancestors of a path would not be those above it.
     let climbs = proto.iter().any(|part| part == "..");
@@ -19,10 +22,10 @@ pub(crate) fn compile(proto: &Path) -> Result<(FileDescriptor, Vec<PathBuf>), St
     let path = path.map_err(|error| failed(&error))?;
     let name = path.file_name().and_then(|name| name.to_str()).filter(|_| path.is_file());
     let name = name.ok_or_else(|| failed(&"there is no such file"))?;
-    let mut imports = Imports::new(&path, Search::Exact);
+    let mut imports = Imports::new(&path, search);
     let mut compiled = open(name, &imports);
     // The wide search guesses, so it must have no say about a file that compiles without it.
-    if compiled.is_err() && !imports.missing().is_empty() {
+    if search == Search::Exact && compiled.is_err() && !imports.missing().is_empty() {
         imports = Imports::new(&path, Search::Wide);
         compiled = open(name, &imports);
     }

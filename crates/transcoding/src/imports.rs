@@ -41,6 +41,8 @@ pub(crate) enum Search {
     Exact,
     /// Also in [`INCLUDED`], and without leading folders such as `github.com/acme/shop/`.
     Wide,
+    /// Among those built in, and without its folders beside the main file.
+    Beside,
 }
 
 /// The imports of one main file. Clones share what was found, because the compiler keeps its resolver.
@@ -73,7 +75,12 @@ impl Imports {
     }
 
     fn find(&self, name: &str) -> Option<PathBuf> {
-        above(&self.main, name).find(|path| path.is_file())
+        if self.search != Search::Beside {
+            return above(&self.main, name).find(|path| path.is_file());
+        }
+        let path = self.main.with_file_name(Path::new(name).file_name()?);
+        let is_namesake = name.contains('/') && (path == self.main || built_in::open(name).is_ok());
+        (!is_namesake && path.is_file()).then_some(path)
     }
 
     fn parse(&self, name: &str, path: &Path) -> Result<File, Error> {

@@ -41,7 +41,17 @@ impl Transcoder {
     ///
     /// An import may be missing if none of its types are used.
     pub fn load(proto: &Path) -> Result<Self, String> {
-        let (file, files) = compile::compile(proto)?;
+        Self::read(proto, imports::Search::Exact)
+    }
+
+    /// The same for a file whose author must not read this machine's files. An import is built in, or is the file beside `proto` that
+    /// has the last part of its name.
+    pub fn load_confined(proto: &Path) -> Result<Self, String> {
+        Self::read(proto, imports::Search::Beside)
+    }
+
+    fn read(proto: &Path, search: imports::Search) -> Result<Self, String> {
+        let (file, files) = compile::compile(proto, search)?;
         let mut routes = Vec::new();
         for service in file.services() {
             for method in service.methods() {

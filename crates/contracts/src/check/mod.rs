@@ -47,8 +47,19 @@ impl Contract {
     /// # Errors
     /// The file, and what is wrong with it.
     pub fn load(path: &Path) -> Result<Self, String> {
+        Self::read(path, Files::default())
+    }
+
+    /// The same for a document whose author must not read this machine's files. It can refer only to the files beside it.
+    ///
+    /// # Errors
+    /// The file, and what is wrong with it.
+    pub fn load_confined(path: &Path) -> Result<Self, String> {
+        Self::read(path, Files::confined())
+    }
+
+    fn read(path: &Path, files: Files) -> Result<Self, String> {
         let mut schemas = Schemas::default();
-        let files = Files::default();
         let operations = document::read(&files, path, &mut schemas, false)?;
         let values =
             values::Values::new(schemas).map_err(|it| format!("{}: {it}", path.display()))?;
