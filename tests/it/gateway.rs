@@ -575,6 +575,27 @@ fn a_composition_joins_its_parts_and_does_without_an_optional_one() -> Result<()
 
 #[test]
 fn real_clients_use_websockets_events_grpc_and_tokens() -> Result<()> {
+    run_real_clients(|routes, _, _| routes)
+}
+
+#[test]
+fn real_clients_reach_plain_services() -> Result<()> {
+    run_real_clients(|routes, web, grpc| {
+        let service = |port, is_http2| json!({"url": format!("http://127.0.0.1:{port}"), "is_http2": is_http2});
+        let resolved =
+            json!({"services": {"web_80": service(web, false), "echo_80": service(grpc, true)}});
+        routes
+            .replace(
+                "metadata: {",
+                &format!("metadata: {{annotations: {{outrigger.dev/resolved: '{resolved}'}}, "),
+            )
+            .replace("name: shop", "name: web_80")
+            .replace("name: echo", "name: echo_80")
+    })
+}
+
+/// `adapt` gets the routes, and the backend's ports for HTTP and gRPC.
+fn run_real_clients(adapt: fn(String, u16, u16) -> String) -> Result<()> {
     let (data, [port, web, grpc]) = (Folder::new("data")?, [(); 3].map(|()| ports::free()));
     let program = tools::root().join("tests/apps/python/gateway_app.py");
     let proto = "syntax = 'proto3'; package test; import 'google/api/annotations.proto'; message Word { string text = 1; }
@@ -591,7 +612,7 @@ fn real_clients_use_websockets_events_grpc_and_tokens() -> Result<()> {
             ),
         ),
     ];
-    let gateway = Start::gateway(port, &routes.concat())
+    let gateway = Start::gateway(port, &adapt(routes.concat(), web, grpc))
         .resource("api/echo.proto", proto)
         .data(data.path())
         .ready()?;

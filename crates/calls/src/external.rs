@@ -34,6 +34,8 @@ pub struct External {
     base: Base,
     /// Whether connections have TLS. Those to a stub do not, whatever the URL says.
     is_secure: bool,
+    /// What connections without TLS speak, since they cannot negotiate it.
+    cleartext: Protocol,
     tls: Option<Arc<ClientTls>>,
     connections: PoolSettings,
     world: Arc<dyn World>,
@@ -85,6 +87,7 @@ impl External {
         tls: Option<&Arc<ClientTls>>,
         location: ServiceLocation<'_>,
         limits: ConnectionLimits,
+        cleartext: Protocol,
         (settings, dns, world): (&OutboundSettings, &DnsClient, &Arc<dyn World>),
     ) -> Arc<Self> {
         let stub = world.sandbox().and_then(|sandbox| sandbox.stub_address(base.host()));
@@ -110,6 +113,7 @@ impl External {
             name: name.to_owned(),
             base: base.clone(),
             is_secure: base.https() && stub.is_none(),
+            cleartext,
             tls: tls.cloned(),
             connections,
             world: Arc::clone(world),
@@ -246,7 +250,7 @@ impl External {
         let (protocol, security) = if self.is_secure {
             (Protocol::Negotiated, Security::Checked(self.tls.clone()))
         } else {
-            (Protocol::Http1, Security::Plain)
+            (self.cleartext, Security::Plain)
         };
         let address = Address::External {
             host: Arc::clone(&endpoint_host.host),

@@ -2,7 +2,10 @@
 
 use crate::{
     Base, Body, CallError, External, HttpEndpoint, Instances, Target, Timeouts,
-    discovery::DnsClient, external::ServiceLocation, http_client::Outgoing, invoke::any_instance,
+    discovery::DnsClient,
+    external::ServiceLocation,
+    http_client::{Outgoing, Protocol},
+    invoke::any_instance,
     strip_hop_by_hop,
 };
 use http::{Request, Response};
@@ -126,7 +129,19 @@ impl OutboundClient {
         limits: ConnectionLimits,
     ) -> Arc<External> {
         let context = (&self.settings, &self.dns, &self.world);
-        External::new(name, base, tls, location, limits, context)
+        External::new(name, base, tls, location, limits, Protocol::Http1, context)
+    }
+
+    /// The same for a service at its URL that speaks HTTP/2 even without TLS, as gRPC servers do.
+    #[must_use]
+    pub fn external_http2(
+        &self,
+        name: &str,
+        base: &Base,
+        limits: ConnectionLimits,
+    ) -> Arc<External> {
+        let context = (&self.settings, &self.dns, &self.world);
+        External::new(name, base, None, ServiceLocation::Url, limits, Protocol::Http2, context)
     }
 
     /// The current instances of an endpoint.

@@ -145,7 +145,8 @@ impl Forward<'_> {
             path: &self.path,
             query: self.head.uri.query(),
             headers,
-            names_host: self.rule.spec.filters.hostname.is_some(),
+            names_host: self.rule.spec.filters.hostname.is_some()
+                || self.rule.resolved.services.contains_key(self.backend),
             is_grpc: self.x.is_grpc,
             body,
             timeouts: self.timeouts(self.x.is_grpc),

@@ -8,7 +8,12 @@
 
 mod probe;
 
-use crate::{Table, matching::Entry, table::Site};
+use crate::{
+    Table,
+    matching::Entry,
+    resolved::{Bypass, is_resolved},
+    table::Site,
+};
 use outrigger_resources::{
     Issue, Origin, Severity, codes,
     gateway::{GatewayResource, Match, PathMatch, Route, Rule, Spec},
@@ -64,7 +69,8 @@ impl Table {
     pub fn lost_guards(&self, own: &[&GatewayResource], others: &[&GatewayResource]) -> Vec<Issue> {
         let audit = Audit::new(self, own, others);
         let mut issues = Vec::new();
-        for written in rules_of(own) {
+        // The controller has dealt with `bypasses`, so that one team's mistake does not hold up the routes of all.
+        for written in rules_of(own).filter(|it| !is_resolved(it.document)) {
             issues.extend(
                 audit
                     .lost_filter(written)
@@ -74,6 +80,22 @@ impl Table {
         }
         issues.extend(rules_of(others).filter_map(|written| audit.bypass(written)));
         issues
+    }
+
+    /// For each guarded rule of `own`, one open rule that plainly serves its requests, if there is any.
+    #[must_use]
+    pub fn bypasses(&self, own: &[&GatewayResource]) -> Vec<Bypass> {
+        let audit = Audit::new(self, own, &[]);
+        let guarded = rules_of(own).filter(|it| audit.guard_of(*it).is_some());
+        let bypass = |written: Written<'_>| {
+            let (severity, path, winner) = audit.gravest_way_around(written)?;
+            (severity == Severity::Error).then(|| Bypass {
+                guarded: written.rule.origin.clone(),
+                open: winner.rule.spec.origin.clone(),
+                path,
+            })
+        };
+        guarded.filter_map(bypass).collect()
     }
 }
 
@@ -239,8 +261,7 @@ impl<'a> Audit<'a> {
     }
 
     /// The gravest way in which a request for a path of `guarded` reaches its backend through another rule.
-    fn bypass(&self, guarded: Written<'_>) -> Option<Issue> {
-        let policy = self.guard_of(guarded)?;
+    fn gravest_way_around(&self, guarded: Written<'_>) -> Option<(Severity, String, &'a Entry)> {
         // A client chooses its headers and its query, so a match on those is routing and no guard.
         let matches = guarded
             .rule
@@ -264,7 +285,12 @@ impl<'a> Audit<'a> {
                 }
             }
         }
-        let (severity, path, winner) = found.into_iter().max_by_key(|(severity, ..)| *severity)?;
+        found.into_iter().max_by_key(|(severity, ..)| *severity)
+    }
+
+    fn bypass(&self, guarded: Written<'_>) -> Option<Issue> {
+        let policy = self.guard_of(guarded)?;
+        let (severity, path, winner) = self.gravest_way_around(guarded)?;
         let other = &winner.rule;
         Some(Issue {
             severity,

@@ -17,6 +17,7 @@
 //! | `filters.rs`, `cors.rs`, `session.rs`, `compression.rs` | what a rule changes |
 //! | `policy/`, `identity.rs`, `claims.rs`, `keys.rs`, `guards.rs` | who may use a rule, and whether another rule lets clients around that |
 //! | `backend.rs`, `compose.rs`, `grpc_json.rs`, `mirror.rs` | the calls that are made for it |
+//! | `resolved.rs` | what the Kubernetes controller adds to documents, such as the addresses of plain Services |
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -41,6 +42,7 @@ mod mirror;
 mod policy;
 mod ports;
 mod refusal;
+pub mod resolved;
 mod rule;
 mod serve;
 mod session;

@@ -88,13 +88,14 @@ impl Entry {
         Ok(Self { rule: Arc::clone(rule), spec, path, headers, query })
     }
 
-    /// Among the entries of one host, the least wins. Ties go to the name of the route, and then to the earlier rule.
+    /// Among the entries of one host, the least wins. Ties go to the rank and the name of the route, and then to the earlier rule.
     pub(crate) fn precedence(&self) -> impl Ord + use<> {
         let Match { kind, path, method, headers, query } = &self.spec;
         let length = if *kind == PathMatch::Regex { 0 } else { path.len() };
         (
             *kind,
             Reverse((length, self.rule.is_grpc, method.is_some(), headers.len(), query.len())),
+            self.rule.resolved.rank.clone(),
             self.rule.order.clone(),
         )
     }

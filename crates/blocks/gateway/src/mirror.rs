@@ -57,6 +57,7 @@ pub(crate) fn start(
         let trace = x.trace.clone();
         let route = Arc::clone(&rule.name);
         let backend = mirror.backend.clone();
+        let names_host = rule.resolved.services.contains_key(&backend);
         let path = path.clone();
         let is_grpc = x.is_grpc;
         let Parts { method, uri, mut headers, .. } = head.clone();
@@ -70,7 +71,7 @@ pub(crate) fn start(
                 path: &path,
                 query: uri.query(),
                 headers,
-                names_host: false,
+                names_host,
                 is_grpc,
                 body,
                 timeouts: Timeouts::until(deadline),

@@ -2,7 +2,7 @@
 
 use crate::{
     claims::HeadLimit, compose::Composition, cors::Cors, filters::HeaderChanges,
-    matching::canonical, policy::Policy, session::Session,
+    matching::canonical, policy::Policy, resolved::Resolved, session::Session,
 };
 use outrigger_resources::{gateway as spec, spellings::nearest};
 use std::{collections::BTreeMap, sync::Arc};
@@ -23,6 +23,8 @@ pub(crate) struct Rule {
     pub(crate) mirrors: Vec<spec::Mirror>,
     pub(crate) session: Option<Session>,
     pub(crate) backends: Vec<Backend>,
+    /// Empty for a rule from a file.
+    pub(crate) resolved: Arc<Resolved>,
 }
 
 #[derive(Debug)]
@@ -92,6 +94,7 @@ impl Rule {
         is_grpc: bool,
         spec: &spec::Rule,
         options: spec::RuleOptions,
+        resolved: &Arc<Resolved>,
         named: &Named,
     ) -> Result<Self, String> {
         let filters = &spec.filters;
@@ -136,6 +139,7 @@ impl Rule {
             order,
             backends: spec.backends.iter().map(backend).collect::<Result<_, String>>()?,
             spec: spec.clone(),
+            resolved: Arc::clone(resolved),
         })
     }
 

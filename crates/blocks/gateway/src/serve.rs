@@ -247,8 +247,9 @@ impl<'a> Exchange<'a> {
             .and_then(|it| HeaderValue::try_from(it).ok())
             .unwrap_or(named);
         let backend = self.backend(&entry.rule, &mut head.headers, self.visitor.sender);
-        let backend =
-            backend.ok_or_else(|| Refusal::new(&codes::NO_BACKEND, "the route has no backend"))?;
+        let backend = backend
+            .filter(|it| !entry.rule.resolved.missing.contains(&it.name))
+            .ok_or_else(|| Refusal::new(&codes::NO_BACKEND, "the route has no backend"))?;
         let variant = self.variant(backend, &head.headers);
         entry.rule.request.apply(&mut head.headers);
         let mark = |headers: &mut HeaderMap| {

@@ -4,6 +4,7 @@ use crate::{
     compose::Composition,
     matching::{Entry, Hosts, pattern, patterns},
     policy::Policy,
+    resolved::{Resolved, Services},
     rule::{Named, Rule},
 };
 use outrigger_command::failure::{Exit, Failure};
@@ -24,6 +25,7 @@ pub struct Table {
     /// For each address, its listeners by the pattern of their host names.
     pub(crate) ports: BTreeMap<SocketAddr, BTreeMap<String, Arc<Site>>>,
     pub(crate) named: Named,
+    pub(crate) services: Services,
     /// What has no effect.
     pub notices: Vec<String>,
 }
@@ -130,7 +132,7 @@ impl Table {
             if let Spec::Route(route) = spec { Some((resource, route)) } else { None }
         });
         let routes = routes
-            .map(|(it, route)| Ok((it, route, table.entries(it, route)?)))
+            .map(|(it, route)| Ok((it, route, table.entries(it, route, context, previous)?)))
             .collect::<Result<Vec<_>, Failure>>()?;
         refuse_ways_around_certificates(&listeners, &routes)?;
         let mut unused: BTreeSet<_> = routes.iter().map(|(it, ..)| &it.head.name).collect();
@@ -199,10 +201,16 @@ impl Table {
     }
 
     fn entries(
-        &self,
+        &mut self,
         resource: &GatewayResource,
         route: &Route,
+        context: &MiddlewareContext,
+        previous: Option<&Self>,
     ) -> Result<Vec<Arc<Entry>>, Failure> {
+        let resolved = Arc::new(Resolved::of(resource)?);
+        self.services
+            .add(&resolved, &context.outbound, previous.map(|it| &it.services))
+            .map_err(|why| refused(&resource.origin, why.to_string()))?;
         let mut entries = Vec::new();
         for (at, spec) in route.rules.iter().enumerate() {
             let failed = |why| refused(&spec.origin, why);
@@ -212,6 +220,7 @@ impl Table {
                     route.is_grpc,
                     spec,
                     resource.rule_options(spec),
+                    &resolved,
                     &self.named,
                 )
                 .map_err(failed)?,

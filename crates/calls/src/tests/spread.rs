@@ -51,7 +51,9 @@ impl Fixture {
         let settings = OutboundSettings::default();
         let base = Base::parse(&format!("http://shop.example:{port}")).unwrap();
         let limits = ConnectionLimits::default();
-        let external = External::new("shop", &base, None, location, limits, (&settings, dns, &own));
+        let protocol = crate::http_client::Protocol::Http1;
+        let external =
+            External::new("shop", &base, None, location, limits, protocol, (&settings, dns, &own));
         let endpoint = HttpEndpoint {
             name: "shop".to_owned(),
             base,

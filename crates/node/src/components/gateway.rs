@@ -125,6 +125,10 @@ impl Builder<'_> {
             previous.map(|it| it.table()),
         );
         let table = usable(table, &issues)?;
+        for service in table.services() {
+            self.assembly.built.insert(service.name.clone(), Arc::clone(service));
+            self.assembly.built.endpoints.push(service.name.clone());
+        }
         self.assembly.issues.extend(issues);
         self.assembly.notices.extend(table.notices.iter().cloned());
         self.assembly

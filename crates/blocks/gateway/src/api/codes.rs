@@ -20,7 +20,7 @@ outrigger_server::catalogue! {
     CONTRACT = "ERR_GATEWAY_CONTRACT", "", 400, InvalidArgument,
         "Send what the OpenAPI document of the route describes.";
     NO_BACKEND = "ERR_GATEWAY_NO_BACKEND", "", 500, Unavailable,
-        "Give the rule a backend with a weight above 0.";
+        "Give the rule a backend with a weight above 0. On Kubernetes, the status of the route names the cause.";
     BACKEND = "ERR_GATEWAY_BACKEND", "", 502, Unavailable,
         "The backend may have received the request. outrigger doctor names the cause.";
     UNAVAILABLE = "ERR_GATEWAY_UNAVAILABLE", "", 503, Unavailable,

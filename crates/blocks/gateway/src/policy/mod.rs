@@ -5,7 +5,7 @@ mod rate_limit;
 
 use crate::{
     Network, api::codes, client::Sender, identity::Identity, keys::Keys, matching::header_name,
-    refusal::Refusal, table::Table, upload,
+    refusal::Refusal, resolved::is_resolved, table::Table, upload,
 };
 use arc_swap::ArcSwapOption;
 use external_auth::ExternalAuth;
@@ -189,11 +189,15 @@ impl Policy {
             || spec.rate_limit.map(|it| Limiter::new(name, it, context.world.random())),
             |old| old.limiter.clone(),
         );
+        // In a cluster, the author of a policy has no right to the files of the gateway's pod.
+        let is_confined = is_resolved(document);
+        let load_contract = if is_confined { Contract::load_confined } else { Contract::load };
+        let load_proto = if is_confined { Transcoder::load_confined } else { Transcoder::load };
         // Always read again: a file that the document refers to may have changed, which `spec` does not show.
         let contract = spec
             .openapi
             .as_ref()
-            .map(|(file, _)| Contract::load(&file.path).map(Arc::new))
+            .map(|(file, _)| load_contract(&file.path).map(Arc::new))
             .transpose()?;
         Ok(Arc::new(Self {
             key_header: spec.api_key.as_deref().map(header_name).transpose()?,
@@ -206,7 +210,7 @@ impl Policy {
             transcoder: spec
                 .proto
                 .as_ref()
-                .map(|file| Transcoder::load(&file.path).map(Arc::new))
+                .map(|file| load_proto(&file.path).map(Arc::new))
                 .transpose()?,
             name: name.clone(),
             is_restricted: document.restricts(),

@@ -33,13 +33,16 @@ impl Authorities {
             if folder.join("ca.crl").exists() {
                 return Err(TlsError::RevocationList);
             }
-            let content = read_file(folder.join("ca.crt"))?;
-            let found: Vec<_> =
-                CertificateDer::pem_slice_iter(&content).collect::<Result<_, _>>()?;
-            // Without PEM the file is taken for DER. So an empty one is an error later, and not an open port.
-            roots.extend(if found.is_empty() { vec![content.into()] } else { found });
+            roots.extend(Self::parse(read_file(folder.join("ca.crt"))?)?.roots);
         }
         Ok(Self { roots, is_optional: validation.is_optional })
+    }
+
+    pub(super) fn parse(content: Vec<u8>) -> Result<Self, TlsError> {
+        let found: Vec<_> = CertificateDer::pem_slice_iter(&content).collect::<Result<_, _>>()?;
+        // Without PEM the file is taken for DER. So an empty one is an error later, and not an open port.
+        let roots = if found.is_empty() { vec![content.into()] } else { found };
+        Ok(Self { roots, is_optional: false })
     }
 
     pub(super) fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {

@@ -8,7 +8,7 @@ pub(crate) use clients::holder;
 
 use crate::table::{Site, Table};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use certificate::{Certificate, Source};
+use certificate::{Certificate, Issued, Source};
 use clients::Authorities;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::{Wall, World};
@@ -61,6 +61,18 @@ fn read_file(path: PathBuf) -> Result<Vec<u8>, TlsError> {
     std::fs::read(&path)
         .map(|it| without_bom(&it).to_vec())
         .map_err(|error| TlsError::File { path, error })
+}
+
+/// Whether a listener can use these as `tls.crt` and `tls.key`. No reason is given, since it could quote the key.
+#[must_use]
+pub fn is_certificate(chain: &[u8], key: &[u8]) -> bool {
+    Issued::from_pem(without_bom(chain), without_bom(key)).is_ok()
+}
+
+/// Whether a listener can use this as `ca.crt`.
+#[must_use]
+pub fn is_authority(content: &[u8]) -> bool {
+    Authorities::parse(without_bom(content).to_vec()).and_then(|it| it.verifier()).is_ok()
 }
 
 /// The certificates of a gateway, and its ports that have TLS.
