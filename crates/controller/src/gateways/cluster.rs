@@ -1,0 +1,148 @@
+//! [`Cluster`]: the objects that a plan is made from.
+
+use crate::api::{self, DEPLOYMENT, Kind, items};
+use outrigger_kernel::Wall;
+use outrigger_kubernetes::{connection::Connection, names};
+use outrigger_resources::spellings;
+use serde_json::Value;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+pub(super) const GROUP: &str = "gateway.networking.k8s.io";
+pub(super) const CLASS: Kind = Kind::new(GROUP, "v1", "GatewayClass", "gatewayclasses");
+pub(super) const GATEWAY: Kind = Kind::new(GROUP, "v1", "Gateway", "gateways");
+pub(super) const HTTP_ROUTE: Kind = Kind::new(GROUP, "v1", "HTTPRoute", "httproutes");
+pub(super) const GRPC_ROUTE: Kind = Kind::new(GROUP, "v1", "GRPCRoute", "grpcroutes");
+pub(super) const GRANT: Kind = Kind::new(GROUP, "v1beta1", "ReferenceGrant", "referencegrants");
+pub(super) const BACKEND_TLS: Kind =
+    Kind::new(GROUP, "v1", "BackendTLSPolicy", "backendtlspolicies");
+pub(super) const POLICY: Kind = Kind::new("outrigger.dev", "v1", "RoutePolicy", "routepolicies");
+pub(super) const COMPOSITION: Kind =
+    Kind::new("outrigger.dev", "v1", "Composition", "compositions");
+pub(super) const ENDPOINT: Kind = Kind::new("dapr.io", "v1alpha1", "HTTPEndpoint", "httpendpoints");
+pub(super) const CONFIG_MAP: Kind = Kind::new("", "v1", "ConfigMap", "configmaps");
+pub(super) const STATEFUL_SET: Kind = Kind::new("apps", "v1", "StatefulSet", "statefulsets");
+pub(super) const BUDGET: Kind =
+    Kind::new("policy", "v1", "PodDisruptionBudget", "poddisruptionbudgets");
+
+/// The label of what the controller makes for a Gateway. Its value is the gateway's app id.
+pub(super) const OWN_LABEL: &str = "outrigger.dev/gateway";
+
+/// The identity of an object.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    pub(super) kind: Kind,
+    pub(super) namespace: String,
+    pub(super) name: String,
+}
+
+impl Key {
+    pub(super) fn new(kind: Kind, namespace: &str, name: &str) -> Self {
+        Self { kind, namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    pub(super) fn of(kind: Kind, object: &Value) -> Self {
+        Self::new(kind, api::namespace(object), api::name(object))
+    }
+
+    /// A name that is unique among all namespaces, since no name in Kubernetes has an underscore.
+    pub(super) fn qualified(&self) -> String {
+        format!("{}_{}", self.name, self.namespace)
+    }
+
+    /// What `reference` in this object points to, if that has one of `kinds`. A reference that names no kind means the first.
+    pub(super) fn target(&self, reference: &Value, kinds: &[Kind]) -> Option<Self> {
+        let default = kinds.first()?;
+        let group = reference["group"].as_str().unwrap_or(default.group);
+        let name = reference["kind"].as_str().unwrap_or(default.name);
+        let kind = kinds.iter().find(|it| it.group == group && it.name == name)?;
+        let namespace = reference["namespace"].as_str().unwrap_or(&self.namespace);
+        Some(Self::new(*kind, namespace, text(&reference["name"])))
+    }
+}
+
+impl std::fmt::Display for Key {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the {} {}/{}", self.kind.name, self.namespace, self.name)
+    }
+}
+
+/// The cluster at one moment.
+pub(super) struct Cluster {
+    pub(super) objects: BTreeMap<Key, Arc<Value>>,
+    /// The namespaces that Outrigger serves.
+    pub(super) served: BTreeSet<String>,
+    pub(super) has_gateway_api: bool,
+    pub(super) connection: Connection,
+    pub(super) now: Wall,
+}
+
+impl Cluster {
+    pub(super) fn get(&self, key: &Key) -> Option<&Value> {
+        self.objects.get(key).map(|it| &**it)
+    }
+
+    pub(super) fn all(&self, kind: Kind) -> impl Iterator<Item = (&Key, &Value)> {
+        let from = self.objects.range(Key::new(kind, "", "")..);
+        from.take_while(move |(key, _)| key.kind == kind).map(|(key, it)| (key, &**it))
+    }
+
+    pub(super) fn in_namespace(&self, kind: Kind, namespace: &str) -> Vec<&Value> {
+        let from = self.objects.range(Key::new(kind, namespace, "")..);
+        let within = from.take_while(|(key, _)| key.kind == kind && key.namespace == namespace);
+        within.map(|(_, it)| &**it).collect()
+    }
+
+    /// Whether `from` may refer to `to`: within its namespace, or by a `ReferenceGrant`.
+    pub(super) fn permits(&self, from: &Key, to: &Key) -> bool {
+        let is_source = |it: &Value| names_kind(it, from.kind) && it["namespace"] == from.namespace;
+        let is_target =
+            |it: &Value| names_kind(it, to.kind) && (it["name"].is_null() || it["name"] == to.name);
+        from.namespace == to.namespace
+            || self.in_namespace(GRANT, &to.namespace).iter().any(|grant| {
+                items(&grant["spec"]["from"]).iter().any(is_source)
+                    && items(&grant["spec"]["to"]).iter().any(is_target)
+            })
+    }
+
+    /// The pod templates of the app `id`.
+    pub(super) fn templates_of_app(&self, namespace: &str, id: &str) -> Vec<&Value> {
+        let is_app = |workload: &&Value| {
+            let annotations = &workload["spec"]["template"]["metadata"]["annotations"];
+            spellings::switch(text(&annotations[names::ENABLED_ANNOTATION])).unwrap_or(false)
+                && annotations[names::APP_ID_LABEL].as_str().unwrap_or(api::name(workload)) == id
+        };
+        let workloads = [DEPLOYMENT, STATEFUL_SET].map(|kind| self.in_namespace(kind, namespace));
+        workloads.into_iter().flatten().filter(is_app).map(|it| &it["spec"]["template"]).collect()
+    }
+}
+
+pub(super) fn names_kind(reference: &Value, kind: Kind) -> bool {
+    text(&reference["group"]) == kind.group && reference["kind"] == kind.name
+}
+
+/// Empty unless `value` is a string.
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Empty unless `value` is an object.
+pub(super) fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+/// A copy of `object` with only those of `fields` that it has.
+pub(super) fn pick(object: &Value, fields: &[&str]) -> Value {
+    let picked = members(object).filter(|(name, _)| fields.contains(&name.as_str()));
+    picked.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// Whether an object or a key of a `ConfigMap` can have this name. Such a name is safe in a path and in a selector.
+pub(super) fn is_name(name: &str) -> bool {
+    const BYTES_MAX: usize = 253;
+    (1..=BYTES_MAX).contains(&name.len())
+        && !name.starts_with('.')
+        && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+}

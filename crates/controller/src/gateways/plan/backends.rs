@@ -1,0 +1,200 @@
+//! What one of the `backendRefs` stands for: an app, a plain Service, an `HTTPEndpoint` or a `Composition`.
+
+use super::{
+    Planner,
+    gateway::Gateway,
+    routes::Route,
+    status::{Reason, Refusal},
+};
+use crate::{
+    api::{SERVICE, items},
+    gateways::cluster::{
+        BACKEND_TLS, COMPOSITION, ENDPOINT, GRPC_ROUTE, Key, is_name, names_kind, text,
+    },
+};
+use outrigger_gateway::resolved::Service;
+use serde_json::{Value, json};
+
+/// What follows an app's id in the name of the Service of its sidecars.
+const SIDECARS_SUFFIX: &str = "-dapr";
+
+pub(super) fn not_found(key: &Key) -> Refusal {
+    Reason::BackendNotFound.because(format!("{key} does not exist"))
+}
+
+/// A dot would name a namespace.
+pub(super) fn is_app_id(id: &str) -> bool {
+    is_name(id) && !id.contains('.')
+}
+
+impl Planner<'_> {
+    /// The reference that pods get.
+    pub(super) fn backend(
+        &self,
+        gateway: &Gateway<'_>,
+        route: &mut Route,
+        reference: &Value,
+        has_sessions: bool,
+    ) -> Result<Value, Refusal> {
+        let Some(key) = route.key.target(reference, &[SERVICE, ENDPOINT, COMPOSITION]) else {
+            let why = format!(
+                "the backend {} must be a Service, an HTTPEndpoint of dapr.io or a Composition of outrigger.dev",
+                reference["name"]
+            );
+            return Err(Reason::InvalidKind.because(why));
+        };
+        self.permit(&route.key, &key)?;
+        let port = &reference["port"];
+        let name = if key.kind == COMPOSITION {
+            return self.use_composition(gateway, route, &key);
+        } else if key.kind == ENDPOINT {
+            self.endpoint(gateway, &key)?
+        } else if let Some(id) = self.app_behind(&key, port) {
+            self.address_of_app(gateway, route, &key.namespace, id)?
+        } else {
+            let service = self.service(&key, port, route.key.kind == GRPC_ROUTE)?;
+            if has_sessions {
+                return Err(Reason::UnsupportedValue
+                    .because(format!("sessionPersistence needs an app, and {key} is none")));
+            }
+            let name =
+                format!("{}_{port}{}", key.qualified(), if service.is_http2 { "_h2c" } else { "" });
+            route.resolved.services.insert(name.clone(), service);
+            name
+        };
+        Ok(json!({"name": name}))
+    }
+
+    /// The name by which `gateway` calls an app.
+    pub(super) fn address_of_app(
+        &self,
+        gateway: &Gateway<'_>,
+        route: &mut Route,
+        namespace: &str,
+        id: &str,
+    ) -> Result<String, Refusal> {
+        let own = &gateway.key.namespace;
+        let address = if namespace == own { id.to_owned() } else { format!("{id}.{namespace}") };
+        // Pods look for an endpoint first, and would call it with its credentials.
+        if self.endpoint(gateway, &Key::new(ENDPOINT, own, &address)).is_ok() {
+            return Err(Reason::RefNotPermitted.because(format!(
+                "the Gateway has an HTTPEndpoint with the name of the app {address}"
+            )));
+        }
+        if namespace != own {
+            // Such a grant opens the app to all apps of that namespace, which is more than a route has asked for.
+            route.advice = format!(
+                "requests for the app {id} get 403 unless `outrigger namespace grant` lets the namespace {own} call it"
+            );
+        }
+        Ok(address)
+    }
+
+    /// Pods get only the endpoints of their own namespace, since those have credentials.
+    pub(super) fn endpoint(&self, gateway: &Gateway<'_>, key: &Key) -> Result<String, Refusal> {
+        let endpoint = self.cluster.get(key).ok_or_else(|| not_found(key))?;
+        if key.namespace != gateway.key.namespace || !gateway.is_in(&endpoint["scopes"]) {
+            let why = format!(
+                "{key} must be in the namespace of the Gateway, and its scopes must not exclude {}",
+                gateway.id
+            );
+            return Err(Reason::RefNotPermitted.because(why));
+        }
+        Ok(key.name.clone())
+    }
+
+    /// The app that a Service's name stands for. A Service that has the id of an app and leads to its port counts as that app:
+    /// otherwise adding such a Service would open the app's callbacks, and switch off its access list.
+    fn app_behind<'k>(&self, key: &'k Key, port: &Value) -> Option<&'k str> {
+        let cluster = self.cluster;
+        let namespace = &key.namespace;
+        if !cluster.served.contains(namespace) || !is_app_id(&key.name) {
+            return None;
+        }
+        let exists = |id: &str| {
+            let sidecars =
+                cluster.get(&Key::new(SERVICE, namespace, &format!("{id}{SIDECARS_SUFFIX}")));
+            sidecars.is_some_and(is_headless) || !cluster.templates_of_app(namespace, id).is_empty()
+        };
+        if let Some(id) = key.name.strip_suffix(SIDECARS_SUFFIX).filter(|it| exists(it)) {
+            return Some(id);
+        }
+        let is_app = match cluster.get(key) {
+            None => exists(&key.name),
+            Some(service) => {
+                let target = target_of(port_of(service, port)?);
+                cluster
+                    .templates_of_app(namespace, &key.name)
+                    .iter()
+                    .any(|it| is_app_port(it, target))
+            }
+        };
+        is_app.then_some(key.name.as_str())
+    }
+
+    fn service(&self, key: &Key, number: &Value, is_grpc: bool) -> Result<Service, Refusal> {
+        let service = self.cluster.get(key).ok_or_else(|| not_found(key))?;
+        if service["spec"]["type"] == "ExternalName" {
+            // It could name any other namespace's Service, or the gateway's own ports.
+            return Err(Reason::InvalidKind
+                .because(format!("{key} is an ExternalName: use an HTTPEndpoint")));
+        }
+        let port = port_of(service, number).ok_or_else(|| {
+            Reason::BackendNotFound.because(format!("{key} has no TCP port {number}"))
+        })?;
+        let is_target = |it: &Value| {
+            names_kind(it, SERVICE)
+                && it["name"] == key.name
+                && (it["sectionName"].is_null() || it["sectionName"] == port["name"])
+        };
+        let policies = self.cluster.in_namespace(BACKEND_TLS, &key.namespace);
+        if policies.iter().any(|it| items(&it["spec"]["targetRefs"]).iter().any(is_target)) {
+            return Err(Reason::UnsupportedProtocol
+                .because(format!("{key} has a BackendTLSPolicy, which is not supported")));
+        }
+        let is_http2 = match text(&port["appProtocol"]).to_ascii_lowercase().as_str() {
+            "kubernetes.io/h2c" | "grpc" => true,
+            "" | "http" | "kubernetes.io/ws" => is_grpc,
+            other => {
+                return Err(Reason::UnsupportedProtocol
+                    .because(format!("the appProtocol {other} of {key} is not supported")));
+            }
+        };
+        // By its own address, the Service follows its pods even while the controller is down.
+        let address = text(&service["spec"]["clusterIP"]);
+        let url = if is_headless(service) {
+            let target = target_of(port).as_u64().ok_or_else(|| {
+                Reason::UnsupportedValue
+                    .because(format!("{key} is headless, so its targetPort must be a number"))
+            })?;
+            format!("http://{}.{}.svc:{target}", key.name, key.namespace)
+        } else if address.contains(':') {
+            format!("http://[{address}]:{number}")
+        } else {
+            format!("http://{address}:{number}")
+        };
+        Ok(Service { url, is_http2 })
+    }
+}
+
+fn is_headless(service: &Value) -> bool {
+    service["spec"]["clusterIP"] == "None"
+}
+
+fn port_of<'a>(service: &'a Value, number: &Value) -> Option<&'a Value> {
+    let mut ports = items(&service["spec"]["ports"]).iter();
+    ports.find(|it| it["port"] == *number && it["protocol"].as_str().unwrap_or("TCP") == "TCP")
+}
+
+fn target_of(port: &Value) -> &Value {
+    port.get("targetPort").unwrap_or(&port["port"])
+}
+
+/// `target` is the number or the name of a container's port.
+fn is_app_port(template: &Value, target: &Value) -> bool {
+    let mut ports =
+        items(&template["spec"]["containers"]).iter().flat_map(|it| items(&it["ports"]));
+    let number = ports.find(|it| it["name"] == *target).map_or(target, |it| &it["containerPort"]);
+    let of_app = text(&template["metadata"]["annotations"]["dapr.io/app-port"]).trim();
+    of_app.parse::<u16>().is_ok_and(|it| *number == it)
+}

@@ -1,0 +1,145 @@
+//! Closed rules, which keep their requests and respond with 500. If a guarded rule were only left out, a wider rule would serve its
+//! requests without the policy.
+
+use super::{
+    Planner,
+    gateway::Gateway,
+    routes::{Route, files_of},
+    status::Reason,
+};
+use crate::{
+    api::items,
+    gateways::{
+        cluster::{POLICY, pick, text},
+        compiler::Bypass,
+        documents::{self, Files},
+    },
+};
+use outrigger_gateway::resolved::Resolved;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// The name of the policy of closed rules, and of a backend that gets nothing.
+const CLOSED: &str = "_closed";
+/// Sorts after every rank that begins with a time.
+const LAST_RANK: &str = "~";
+/// After so many rounds of closing single paths, whole rules are closed.
+const NARROW_ROUNDS_MAX: usize = 8;
+
+/// It makes a closed rule count as guarded, so that other spellings of its paths are refused too.
+pub(super) fn closing_policy() -> Files {
+    documents::document(POLICY, CLOSED, &Resolved::default(), &json!({"allow": "true"}))
+}
+
+/// The backends stay, with no weight, so that other ways to them are still found.
+pub(super) fn closed(rule: &Value) -> Value {
+    let names = items(&rule["backendRefs"]).iter().map(|it| text(&it["name"])).chain([CLOSED]);
+    let backends: Value = names.map(|name| json!({"name": name, "weight": 0})).collect();
+    json!({
+        "matches": rule["matches"],
+        "filters": [{"type": "ExtensionRef", "extensionRef": {"name": CLOSED}}],
+        "backendRefs": backends,
+    })
+}
+
+/// Each match of the rules that ask for a policy, supported or not, with its rule. Null stands for all requests.
+fn guarded_matches(route: &Route) -> Vec<(&Value, &Value)> {
+    let mut found = Vec::new();
+    for rule in &route.rules {
+        let owners = items(&rule["backendRefs"]).iter().chain([rule]);
+        let mut filters = owners.flat_map(|it| items(&it["filters"]));
+        if filters.any(|it| matches!(text(&it["type"]), "ExtensionRef" | "ExternalAuth")) {
+            let matches = items(&rule["matches"]);
+            let everything = matches.is_empty().then_some(&Value::Null);
+            found.extend(matches.iter().chain(everything).map(|it| (it, rule)));
+        }
+    }
+    found
+}
+
+impl Planner<'_> {
+    /// What is served in place of an `invalid` route: its `earlier` version, after closed rules for what only the invalid one guards.
+    pub(super) fn substitute(
+        &mut self,
+        gateway: &Gateway<'_>,
+        invalid: Route,
+        earlier: Option<Route>,
+    ) -> Route {
+        let mut route = earlier.unwrap_or_else(|| Route {
+            rules: Vec::new(),
+            needs: Files::new(),
+            ..invalid.clone()
+        });
+        let in_force =
+            Vec::from_iter(guarded_matches(&route).into_iter().map(|(it, _)| it.clone()));
+        for (one, rule) in guarded_matches(&invalid) {
+            if in_force.contains(one) {
+                continue;
+            }
+            // The mistake may be in the match itself.
+            for one in [one.clone(), pick(one, &["path"])] {
+                let mut rule = closed(rule);
+                rule["matches"] = if one.is_null() { Value::Null } else { json!([one]) };
+                route.rules.insert(0, rule);
+                if self.compiler.check(&files_of(gateway, [&route])).is_ok() {
+                    break;
+                }
+                route.rules.remove(0);
+            }
+        }
+        route
+    }
+
+    /// Closes the ways around policies for which files are refused: first only the guarded paths, at the hosts of the open rule. If
+    /// that rule still wins, it is closed itself.
+    pub(super) fn close_bypasses(&mut self, gateway: &Gateway<'_>, routes: &mut Vec<Route>) {
+        let mut tried = BTreeSet::new();
+        for round in 0.. {
+            // Each route has been checked with the gateway's files, and routes cannot conflict.
+            let bypasses = self.compiler.check(&files_of(gateway, &*routes)).unwrap_or_default();
+            let mut has_changed = false;
+            for Bypass { guarded, open, path } in bypasses {
+                let find = |path: &str| routes.iter().position(|it| it.path() == path);
+                let (Some(guard), Some(rival)) = (find(&guarded.0), find(&open.0)) else {
+                    continue;
+                };
+                let why =
+                    format!("it would serve {path} without the policy of {}", routes[guard].key);
+                self.report_dropped(&routes[rival], &why);
+                if round < NARROW_ROUNDS_MAX && tried.insert((guarded.clone(), open.clone())) {
+                    let mut block = Route {
+                        key: routes[guard].key.clone(),
+                        name: format!("{CLOSED}{}", routes.len()),
+                        rules: vec![closed(&pick(&routes[guard].rules[guarded.1], &["matches"]))],
+                        ..routes[rival].clone()
+                    };
+                    // Where the guarded rule is served too, it must win.
+                    LAST_RANK.clone_into(&mut block.resolved.rank);
+                    routes.push(block);
+                    has_changed = true;
+                } else {
+                    let rule = &mut routes[rival].rules[open.1];
+                    let replacement = closed(&pick(rule, &["matches"]));
+                    has_changed |= *rule != replacement;
+                    *rule = replacement;
+                }
+            }
+            if !has_changed {
+                return;
+            }
+        }
+    }
+
+    fn report_dropped(&mut self, route: &Route, why: &str) {
+        // The Gateway API prescribes the first two words.
+        let refusal = Reason::UnsupportedValue
+            .because(format!("Dropped Rule: a rule responds with 500, since {why}"));
+        for (index, conditions) in self.parents.get_mut(&route.key).into_iter().flatten() {
+            if route.parents.contains(index)
+                && conditions.iter().all(|it| it.kind != "PartiallyInvalid")
+            {
+                conditions.push(refusal.as_condition("PartiallyInvalid", true));
+            }
+        }
+    }
+}

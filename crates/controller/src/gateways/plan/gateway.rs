@@ -1,0 +1,219 @@
+//! One Gateway: which version of it is in force, its files and its status.
+
+use super::{
+    CONTROLLER, Planner, check_class,
+    listeners::Listener,
+    status::{Reason, Refusal, condition},
+    workload::{self, CLASS_ANNOTATION, PROXY_PROTOCOL, Settings},
+};
+use crate::{
+    api::{DEPLOYMENT, SERVICE, items},
+    gateways::{
+        cluster::{CLASS, GATEWAY, Key, pick, text},
+        documents::{self, Files},
+    },
+    resources::{document, last_good},
+};
+use serde_json::{Value, json};
+
+/// The most addresses that the status of a Gateway takes.
+const ADDRESSES_MAX: usize = 16;
+
+/// A Gateway of our class.
+pub(super) struct Gateway<'a> {
+    pub(super) key: &'a Key,
+    pub(super) object: &'a Value,
+    /// Its app id, which is also the name of its objects.
+    pub(super) id: String,
+    /// The version in force: the current one or the last good one. Null if there is neither.
+    pub(super) version: Value,
+    pub(super) listeners: Vec<Listener>,
+    /// Its document and its certificates. Empty while it serves no listener.
+    pub(super) files: Files,
+}
+
+impl Gateway<'_> {
+    /// Whether the `scopes` of a resource let this gateway use it.
+    pub(super) fn is_in(&self, scopes: &Value) -> bool {
+        scopes.is_null()
+            || scopes
+                .as_array()
+                .is_some_and(|all| all.is_empty() || all.iter().any(|it| *it == self.id))
+    }
+}
+
+impl Planner<'_> {
+    pub(super) fn gateway(&mut self, key: &Key, object: &Value) {
+        let mut gateway = Gateway {
+            key,
+            object,
+            id: workload::id_of(&key.name),
+            version: Value::Null,
+            listeners: Vec::new(),
+            files: Files::new(),
+        };
+        let Some(of_class) = self.class_of(&gateway) else {
+            self.delete_owned(&gateway);
+            return;
+        };
+        let (settings, refusal) = self.choose_version(&mut gateway, of_class);
+        self.add_listeners(&mut gateway);
+        let files = self.routes(&mut gateway);
+        let mut obstacle = None;
+        if let Some(settings) = settings {
+            let objects = workload::objects(&gateway, &settings, &self.cluster.connection);
+            obstacle = self.maintain(&gateway, objects).err();
+        }
+        // The pods of a stranger's Deployment of this name must not get the keys.
+        let deployment = Key::new(DEPLOYMENT, &key.namespace, &gateway.id);
+        if self.cluster.get(&deployment).is_none() || self.owned(&gateway, DEPLOYMENT).is_some() {
+            self.plan.files.insert((key.namespace.clone(), gateway.id.clone()), files);
+        }
+        self.report_gateway(&gateway, refusal.as_ref(), obstacle);
+    }
+
+    /// Whether its class is valid; `None` if the Gateway is not ours.
+    fn class_of(&self, gateway: &Gateway<'_>) -> Option<Result<(), Refusal>> {
+        let name = text(&gateway.object["spec"]["gatewayClassName"]);
+        if let Some(class) = self.cluster.get(&Key::new(CLASS, "", name)) {
+            return (class["spec"]["controllerName"] == CONTROLLER).then(|| check_class(class));
+        }
+        // The deletion of a class does not cost its Gateways their pods and addresses.
+        let deployment = self.owned(gateway, DEPLOYMENT)?;
+        (deployment["metadata"]["annotations"][CLASS_ANNOTATION] == name).then_some(Ok(()))
+    }
+
+    /// Returns the settings of the version in force, and why that is not the current one.
+    fn choose_version(
+        &mut self,
+        gateway: &mut Gateway<'_>,
+        of_class: Result<(), Refusal>,
+    ) -> (Option<Settings>, Option<Refusal>) {
+        let namespace = &gateway.key.namespace;
+        if !self.cluster.served.contains(namespace) {
+            let why = format!(
+                "Outrigger does not serve the namespace {namespace}: label it outrigger.dev/enabled=true"
+            );
+            return (None, Some(Reason::Invalid.because(why)));
+        }
+        let mut current = document(gateway.object);
+        // Beside the metadata, of which a last good version keeps only the identity.
+        current["annotations"] = workload::annotations(gateway.object);
+        match of_class.and_then(|()| check(&current)) {
+            Ok(settings) => {
+                self.keep_as_last_good(gateway.key, gateway.object, current.clone());
+                gateway.version = current;
+                (Some(settings), None)
+            }
+            Err(mut refusal) => {
+                let earlier =
+                    last_good::read(gateway.object).and_then(|it| Some((check(&it).ok()?, it)));
+                let Some((settings, version)) = earlier else { return (None, Some(refusal)) };
+                refusal.note_last_good();
+                gateway.version = version;
+                (Some(settings), Some(refusal))
+            }
+        }
+    }
+
+    /// The document of `gateway` with these listeners.
+    pub(super) fn gateway_document(&self, gateway: &Gateway<'_>, listeners: &[Value]) -> Files {
+        // A new Service gets the same address family as that of the API server.
+        let api_server = self.cluster.get(&Key::new(SERVICE, "default", "kubernetes"));
+        let is_ipv6 = api_server.is_some_and(|it| text(&it["spec"]["clusterIP"]).contains(':'));
+        let address = if is_ipv6 { "::" } else { "0.0.0.0" };
+        let annotations = pick(&gateway.version["annotations"], &[PROXY_PROTOCOL]);
+        let spec = json!({"addresses": [{"value": address}], "listeners": listeners});
+        documents::annotated(GATEWAY, &gateway.key.name, &annotations, &spec)
+    }
+
+    fn report_gateway(
+        &mut self,
+        gateway: &Gateway<'_>,
+        refusal: Option<&Refusal>,
+        obstacle: Option<Refusal>,
+    ) {
+        let object = gateway.object;
+        let refused = gateway.listeners.iter().filter(|it| it.refusal.is_some());
+        let refused = Vec::from_iter(refused.map(Listener::name));
+        let accepted = if refusal.is_some() || refused.is_empty() {
+            condition("Accepted", refusal)
+        } else {
+            Reason::ListenersNotValid
+                .because(format!("these listeners are not valid: {}", refused.join(", ")))
+                .as_condition("Accepted", refused.len() < gateway.listeners.len())
+        };
+        let deployment = self.owned(gateway, DEPLOYMENT);
+        let has_pod =
+            deployment.is_some_and(|it| it["status"]["availableReplicas"].as_u64() > Some(0));
+        let pending = (!has_pod).then(|| {
+            Reason::Pending.because(format!("the Deployment {} has no ready pod", gateway.id))
+        });
+        let addresses = self.owned(gateway, SERVICE).map(addresses).unwrap_or_default();
+        let unprogrammed = if let Some(refusal) = refusal {
+            Some(Reason::Invalid.because(&refusal.message))
+        } else if gateway.files.is_empty() {
+            Some(Reason::Invalid.because("no listener can be served"))
+        } else {
+            let why = format!("the Service {} has no address", gateway.id);
+            let unassigned = addresses.is_empty().then(|| Reason::AddressNotAssigned.because(why));
+            obstacle.or_else(|| pending.clone()).or(unassigned)
+        };
+        let wanted = [accepted, condition("Programmed", unprogrammed.as_ref())];
+        let listeners = gateway.listeners.iter();
+        let listeners: Value =
+            listeners.map(|it| self.listener_status(object, it, pending.as_ref())).collect();
+        let conditions = self.conditions(&wanted, object, &object["status"]);
+        let status =
+            json!({"conditions": conditions, "addresses": addresses, "listeners": listeners});
+        self.set_status(gateway.key, object, &status);
+    }
+}
+
+/// Refuses what concerns a whole Gateway and is not supported.
+fn check(version: &Value) -> Result<Settings, Refusal> {
+    let spec = &version["spec"];
+    if !items(&spec["addresses"]).is_empty() {
+        let why = "addresses is not supported: ask your load balancer for one in infrastructure.annotations";
+        return Err(Reason::UnsupportedAddress.because(why));
+    }
+    let unsupported = [
+        ("tls.backend", &spec["tls"]["backend"]["clientCertificateRef"]),
+        ("backendTLS", &spec["backendTLS"]["clientCertificateRef"]),
+        ("allowedListeners", &spec["allowedListeners"]["namespaces"]["from"]),
+        ("defaultScope", &spec["defaultScope"]),
+    ];
+    if let Some((field, _)) =
+        unsupported.into_iter().find(|(_, it)| !it.is_null() && text(it) != "None")
+    {
+        return Err(Reason::Invalid.because(format!("{field} is not supported")));
+    }
+    // A mistyped port would leave the intended one open.
+    for entry in items(&spec["tls"]["frontend"]["perPort"]) {
+        let port = &entry["port"];
+        let is_used = items(&spec["listeners"])
+            .iter()
+            .any(|it| it["port"] == *port && it["protocol"] == "HTTPS");
+        if !is_used && !entry["tls"]["validation"].is_null() {
+            let why = format!(
+                "tls asks for client certificates at port {port}, which has no HTTPS listener"
+            );
+            return Err(Reason::Invalid.because(why));
+        }
+    }
+    Settings::read(version)
+}
+
+fn addresses(service: &Value) -> Vec<Value> {
+    let address = |kind: &str, value: &Value| Some(json!({"type": kind, "value": value.as_str()?}));
+    if service["spec"]["type"] != "LoadBalancer" {
+        return Vec::from_iter(address("IPAddress", &service["spec"]["clusterIP"]));
+    }
+    items(&service["status"]["loadBalancer"]["ingress"])
+        .iter()
+        .filter_map(|it| {
+            address("IPAddress", &it["ip"]).or_else(|| address("Hostname", &it["hostname"]))
+        })
+        .take(ADDRESSES_MAX)
+        .collect()
+}

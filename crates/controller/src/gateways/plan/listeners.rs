@@ -1,0 +1,271 @@
+//! The listeners of a Gateway, with their certificates. A mistake in one costs only that listener.
+
+use super::{
+    Planner, content_of,
+    gateway::Gateway,
+    status::{Reason, Refusal, condition},
+};
+use crate::{
+    api::{Kind, SECRET, items},
+    gateways::{
+        cluster::{CONFIG_MAP, GROUP, GRPC_ROUTE, HTTP_ROUTE, Key, members, pick, text},
+        documents::{Files, TLS_FOLDER, add_folder},
+    },
+    status::Condition,
+};
+use outrigger_gateway::resolved::{is_authority, is_certificate};
+use outrigger_kubernetes::names::{DIRECT_PORT, HEALTH_PORT, METRICS_PORT};
+use serde_json::{Value, json};
+
+const ACME: &str = "outrigger.dev/acme";
+const ACME_AUTHORITY: &str = "outrigger.dev/acme-ca";
+const TLS_OPTIONS: [&str; 3] = [ACME, ACME_AUTHORITY, "outrigger.dev/acme-email"];
+
+pub(super) struct Listener {
+    pub(super) spec: Value,
+    /// The kinds of routes that it takes.
+    pub(super) kinds: Vec<Kind>,
+    /// Why it is not accepted.
+    pub(super) refusal: Option<Refusal>,
+    unresolved: Option<Refusal>,
+    pub(super) is_served: bool,
+    /// Its check of client certificates, or null.
+    validation: Value,
+    pub(super) attached_routes: usize,
+}
+
+/// What a Secret or a `ConfigMap` is used as.
+struct Material {
+    what: &'static str,
+    kinds: &'static [Kind],
+    entries: &'static [&'static str],
+    /// Gets exactly those entries.
+    is_valid: fn(&Files) -> bool,
+    wrong_kind: Reason,
+    invalid: Reason,
+}
+
+const CERTIFICATE: Material = Material {
+    what: "a certificate in tls.crt and its key in tls.key",
+    kinds: &[SECRET],
+    entries: &["tls.crt", "tls.key"],
+    is_valid: |it| is_certificate(&it["tls.crt"], &it["tls.key"]),
+    wrong_kind: Reason::InvalidCertificateRef,
+    invalid: Reason::InvalidCertificateRef,
+};
+
+const AUTHORITY: Material = Material {
+    what: "a certificate in ca.crt, and no ca.crl",
+    kinds: &[CONFIG_MAP, SECRET],
+    entries: &["ca.crt"],
+    is_valid: |it| is_authority(&it["ca.crt"]),
+    wrong_kind: Reason::InvalidCACertificateKind,
+    invalid: Reason::InvalidCACertificateRef,
+};
+
+impl Listener {
+    fn new(spec: &Value, gateway: &Value) -> Self {
+        let asked = items(&spec["allowedRoutes"]["kinds"]);
+        let is_kind = |it: &Value, kind: &Kind| {
+            it["kind"] == kind.name && it["group"].as_str().unwrap_or(GROUP) == GROUP
+        };
+        let mut kinds = if is_http(spec) { vec![HTTP_ROUTE, GRPC_ROUTE] } else { Vec::new() };
+        kinds.retain(|kind| asked.is_empty() || asked.iter().any(|it| is_kind(it, kind)));
+        let unknown = asked.iter().find(|it| !kinds.iter().any(|kind| is_kind(it, kind)));
+        let unresolved = unknown.map(|it| {
+            Reason::InvalidRouteKinds.because(format!("the kind {} is not supported", it["kind"]))
+        });
+        let frontend = &gateway["tls"]["frontend"];
+        let of_port = items(&frontend["perPort"]).iter().find(|it| it["port"] == spec["port"]);
+        let inherited = &of_port.map_or(&frontend["default"], |it| &it["tls"])["validation"];
+        let validation = spec["tls"].get("frontendValidation").unwrap_or(inherited);
+        Self {
+            spec: spec.clone(),
+            kinds,
+            refusal: check(spec, items(&gateway["listeners"])).err(),
+            unresolved,
+            is_served: false,
+            validation: if spec["protocol"] == "HTTPS" { validation.clone() } else { Value::Null },
+            attached_routes: 0,
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        text(&self.spec["name"])
+    }
+
+    pub(super) fn needs_client_certificates(&self) -> bool {
+        !self.validation.is_null() && self.validation["mode"] != "AllowInsecureFallback"
+    }
+}
+
+fn is_http(listener: &Value) -> bool {
+    matches!(text(&listener["protocol"]), "HTTP" | "HTTPS")
+}
+
+fn check(listener: &Value, all: &[Value]) -> Result<(), Refusal> {
+    let port = &listener["port"];
+    let tls = &listener["tls"];
+    let has_certificate =
+        !items(&tls["certificateRefs"]).is_empty() || !text(&tls["options"][ACME]).is_empty();
+    let is_rival =
+        |it: &Value| is_http(it) && it["port"] == *port && it["protocol"] != listener["protocol"];
+    let unknown = members(&tls["options"]).find(|(name, _)| !TLS_OPTIONS.contains(&name.as_str()));
+    if !is_http(listener) {
+        Err(Reason::UnsupportedProtocol.because("only HTTP and HTTPS are supported"))
+    } else if [HEALTH_PORT, METRICS_PORT, DIRECT_PORT].iter().any(|it| *port == *it) {
+        Err(Reason::PortUnavailable
+            .because(format!("the gateway's pods need port {port} for themselves")))
+    } else if all.iter().any(is_rival) {
+        Err(Reason::ProtocolConflict
+            .because(format!("port {port} has listeners for HTTP and for HTTPS")))
+    } else if let Some((name, _)) = unknown {
+        Err(Reason::UnsupportedValue.because(format!("the TLS option {name} is not supported")))
+    } else if listener["protocol"] == "HTTPS" && !has_certificate {
+        Err(Reason::UnsupportedValue
+            .because(format!("HTTPS needs tls.certificateRefs or the TLS option {ACME}")))
+    } else {
+        Ok(())
+    }
+}
+
+impl Planner<'_> {
+    pub(super) fn add_listeners(&mut self, gateway: &mut Gateway<'_>) {
+        let spec = &gateway.version["spec"];
+        let mut listeners =
+            Vec::from_iter(items(&spec["listeners"]).iter().map(|it| Listener::new(it, spec)));
+        let mut accepted = Vec::from_iter(listeners.iter_mut().filter(|it| it.refusal.is_none()));
+        // Each is checked with those before it, and ACME needs one for HTTP.
+        accepted.sort_by_key(|it| it.spec["protocol"] != "HTTP");
+        let mut served = Vec::new();
+        for listener in accepted {
+            let mut files = Files::new();
+            let Some(translated) = self.translate_listener(gateway.key, listener, &mut files)
+            else {
+                continue;
+            };
+            served.push(translated);
+            files.extend(self.gateway_document(gateway, &served));
+            if let Err(mistake) = self.compiler.check(&files) {
+                listener.refusal = Some(mistake.into());
+                served.pop();
+            } else {
+                listener.is_served = true;
+                gateway.files.extend(files);
+            }
+        }
+        gateway.listeners = listeners;
+    }
+
+    /// The listener as pods get it; `None` if it lacks a certificate.
+    fn translate_listener(
+        &mut self,
+        gateway: &Key,
+        listener: &mut Listener,
+        files: &mut Files,
+    ) -> Option<Value> {
+        let Listener { spec, validation, unresolved, refusal, .. } = listener;
+        let mut translated = pick(spec, &["name", "port", "protocol", "hostname"]);
+        if spec["protocol"] == "HTTP" {
+            return Some(translated);
+        }
+        let mut folder = |reference: &Value, material: &Material| {
+            let content = self.material(gateway, reference, material, unresolved)?;
+            Some(json!({"name": add_folder(files, TLS_FOLDER, text(&reference["name"]), content)}))
+        };
+        let mut tls = pick(&spec["tls"], &["mode", "options"]);
+        if !validation.is_null() {
+            let references = items(&validation["caCertificateRefs"]).iter();
+            let authorities = Vec::from_iter(references.filter_map(|it| folder(it, &AUTHORITY)));
+            if authorities.is_empty() {
+                *refusal = Some(
+                    Reason::NoValidCACertificate.because("client certificates cannot be checked"),
+                );
+                return None;
+            }
+            tls["frontendValidation"] = pick(validation, &["mode"]);
+            tls["frontendValidation"]["caCertificateRefs"] = authorities.into();
+        }
+        let references = items(&spec["tls"]["certificateRefs"]);
+        let certificates =
+            Vec::from_iter(references.iter().filter_map(|it| folder(it, &CERTIFICATE)));
+        if certificates.is_empty() && !references.is_empty() {
+            return None;
+        }
+        tls["certificateRefs"] = certificates.into();
+        if let Some(name) = tls.get_mut("options").and_then(|it| it.get_mut(ACME_AUTHORITY)) {
+            *name = folder(&json!({"name": name}), &AUTHORITY)?["name"].take();
+        }
+        translated["tls"] = tls;
+        Some(translated)
+    }
+
+    /// The entries that `reference` stands for. An object that has become invalid keeps its last good ones, but one that is deleted
+    /// or no longer granted does not.
+    fn material(
+        &mut self,
+        gateway: &Key,
+        reference: &Value,
+        material: &Material,
+        unresolved: &mut Option<Refusal>,
+    ) -> Option<Files> {
+        let found = match gateway.target(reference, material.kinds) {
+            Some(key) => self.referred(gateway, &key, material.invalid).map(|it| (key, it)),
+            None => Err(material
+                .wrong_kind
+                .because(format!("{reference} is not of a kind that has certificates"))),
+        };
+        let (key, object) = found.map_err(|refusal| *unresolved = Some(refusal)).ok()?;
+        let mut content = content_of(object);
+        // Its owner would believe that it is in force.
+        let has_revocations =
+            material.entries == AUTHORITY.entries && content.contains_key("ca.crl");
+        content.retain(|name, _| material.entries.contains(&name.as_str()));
+        let is_valid = !has_revocations
+            && content.len() == material.entries.len()
+            && (material.is_valid)(&content);
+        let content = self.good_or_kept(object, material.what, is_valid.then_some(content));
+        if !is_valid {
+            let refusal = unresolved
+                .insert(material.invalid.because(format!("{key} must have {}", material.what)));
+            if content.is_some() {
+                refusal.note_last_good();
+            }
+        }
+        content
+    }
+
+    /// `pending` is why the gateway's pods serve nothing yet.
+    pub(super) fn listener_status(
+        &self,
+        gateway: &Value,
+        listener: &Listener,
+        pending: Option<&Refusal>,
+    ) -> Value {
+        let refusal = listener.refusal.as_ref();
+        let unresolved = listener.unresolved.as_ref();
+        let invalid = refusal.or(unresolved).map(|it| Reason::Invalid.because(&it.message));
+        let conflicted = match refusal {
+            Some(it) if it.reason == Reason::ProtocolConflict => {
+                it.as_condition("Conflicted", true)
+            }
+            _ => Condition::new("Conflicted", false, "NoConflicts", ""),
+        };
+        let wanted = [
+            condition("Accepted", refusal),
+            conflicted,
+            condition("ResolvedRefs", unresolved),
+            condition("Programmed", if listener.is_served { pending } else { invalid.as_ref() }),
+        ];
+        let before =
+            items(&gateway["status"]["listeners"]).iter().find(|it| it["name"] == listener.name());
+        let kinds: Value =
+            listener.kinds.iter().map(|it| json!({"group": GROUP, "kind": it.name})).collect();
+        json!({
+            "name": listener.name(),
+            "supportedKinds": kinds,
+            "attachedRoutes": listener.attached_routes,
+            "conditions": self.conditions(&wanted, gateway, before.unwrap_or(&Value::Null)),
+        })
+    }
+}
