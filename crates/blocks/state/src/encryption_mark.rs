@@ -6,16 +6,19 @@
 //!
 //! Only the presence of the key counts. No app can name it, and listings, queries and moves between shards pass it by, because
 //! it has the separator after the prefix. It begins with the prefix because a database user may be limited to such keys.
+//!
+//! A renamed component would not find its mark. So an external store also has a [`Roster`], with `@` and the app's id for a name.
 
 use crate::{
-    AnyStore, ApplyError, Change, Delete, Encryption, GetError, KEY_SEPARATOR, Listed, Refusal,
-    Set, StoredKey, api::codes,
+    AnyStore, ApplyError, Change, Delete, Encryption, GetError, Item, KEY_SEPARATOR, Listed,
+    Refusal, Set, StoredKey, api::codes,
 };
 use futures_util::{StreamExt, future::try_join_all, stream::FuturesUnordered};
 use http::StatusCode;
 use outrigger_kernel::{BoxFuture, Deadline, World, markers::Marker, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_server::Component;
+use serde_json::json;
 use std::{
     fmt,
     sync::{
@@ -45,11 +48,37 @@ pub struct EncryptionMark {
     encryption: Encryption,
     prefix: String,
     key: String,
+    /// What this runtime's files have, if it follows renames.
+    roster: Option<Roster>,
     is_refused: AtomicBool,
     /// Whether encrypted writes have gone ahead, and no attempt to set the mark has succeeded.
     is_unset: AtomicBool,
     /// The monotonic time until which a write costs no extra request.
     valid_until: AtomicU64,
+}
+
+/// The names of an app's components. The store has those of the runtime that last set a mark.
+pub(crate) struct Roster {
+    pub(crate) app: String,
+    /// The component that this roster belongs to.
+    pub(crate) own: String,
+    pub(crate) components: Vec<String>,
+}
+
+impl Roster {
+    /// The names that this component may have had in the `earlier` files: if it is new, those that are gone.
+    fn former_names(&self, mut earlier: Vec<String>) -> Vec<String> {
+        if earlier.contains(&self.own) {
+            return Vec::new();
+        }
+        earlier.retain(|name| !self.components.contains(name));
+        earlier
+    }
+
+    /// What its key has in place of a component's name.
+    fn name(&self) -> String {
+        format!("@{}", self.app)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,10 +104,21 @@ impl EncryptionMark {
             encryption,
             prefix,
             key,
+            roster: None,
             is_refused: AtomicBool::new(false),
             is_unset: AtomicBool::new(false),
             valid_until: AtomicU64::new(NEVER_SEEN),
         }
+    }
+
+    /// Makes the mark follow a rename of its component. Other stores than external ones are recognised by their values.
+    pub(crate) fn with_roster(mut self, roster: Roster) -> Self {
+        self.roster = self.encryption.is_external.then_some(roster);
+        self
+    }
+
+    fn key_of(&self, component: &str) -> String {
+        StoredKey::EncryptionMark { prefix: &self.prefix, component }.to_string()
     }
 
     /// Whether the physical `key` is a mark, of any app and component.
@@ -206,9 +246,20 @@ impl EncryptionMark {
     /// Returns `None` if the next write should try again. An encrypted write never fails for the sake of the mark.
     async fn set(&self, deadline: Deadline) -> Option<Writes> {
         let put = |place: AnyStore| async move {
-            let content_type = Some("application/json".to_owned());
-            let set = Set { content_type, ..Set::new(&self.key, VALUE) };
-            place.apply(vec![Change::Set(set)], Vec::new(), deadline).await
+            put_json(&place, &self.key, VALUE.to_owned(), deadline).await?;
+            // In a request of its own, since not every store has transactions.
+            match &self.roster {
+                Some(roster) => {
+                    put_json(
+                        &place,
+                        &self.key_of(&roster.name()),
+                        json!(roster.components).to_string(),
+                        deadline,
+                    )
+                    .await
+                }
+                None => Ok(()),
+            }
         };
         let result = self.in_all_places(put, deadline).await;
         // A renewal that fails leaves the mark as it was.
@@ -228,16 +279,29 @@ impl EncryptionMark {
     }
 
     async fn look(&self, deadline: Deadline) -> Result<Writes, ApplyError> {
-        let has_mark = |place: AnyStore| async move {
-            match place.get(&self.key).await.map_err(GetError::before_write) {
-                Err(error) if rejects_the_key(&error) => Ok(false),
-                found => found.map(|item| item.is_some()),
-            }
-        };
         let was_plain = self.has_been_seen() && !self.refuses_writes();
+        let has_mark = |place: AnyStore| async move {
+            let has_own = read(&place, &self.key).await?.is_some();
+            Ok::<_, ApplyError>(has_own || !was_plain && self.has_former_mark(&place).await?)
+        };
         let is_encrypted = self.in_all_places(has_mark, deadline).await?.contains(&true)
             || !was_plain && self.has_encrypted_values(deadline).await?;
         Ok(if is_encrypted { Writes::Refused } else { Writes::Allowed })
+    }
+
+    /// Whether this component replaces one of another name that has a mark in `place`.
+    async fn has_former_mark(&self, place: &AnyStore) -> Result<bool, ApplyError> {
+        let Some(roster) = &self.roster else { return Ok(false) };
+        let Some(stored) = read(place, &self.key_of(&roster.name())).await? else {
+            return Ok(false);
+        };
+        let Ok(earlier) = serde_json::from_slice(&stored.data) else { return Ok(false) };
+        for name in roster.former_names(earlier) {
+            if read(place, &self.key_of(&name)).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Finds the values of a release that set no mark, and those that another site has sent.
@@ -295,6 +359,24 @@ impl Component for EncryptionMark {}
 impl fmt::Debug for EncryptionMark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "EncryptionMark({})", self.key)
+    }
+}
+
+async fn put_json(
+    place: &AnyStore,
+    key: &str,
+    json: String,
+    deadline: Deadline,
+) -> Result<(), ApplyError> {
+    let content_type = Some("application/json".to_owned());
+    let set = Set { content_type, ..Set::new(key, json) };
+    place.apply(vec![Change::Set(set)], Vec::new(), deadline).await.map(drop)
+}
+
+async fn read(place: &AnyStore, key: &str) -> Result<Option<Item>, ApplyError> {
+    match place.get(key).await.map_err(GetError::before_write) {
+        Err(error) if rejects_the_key(&error) => Ok(None),
+        found => found,
     }
 }
 

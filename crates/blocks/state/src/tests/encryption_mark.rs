@@ -3,7 +3,7 @@
 use super::{apply, fresh, soon};
 use crate::{
     AnyStore, ApplyError, Change, Encryption, EncryptionKey, EncryptionMark, ExternalStore,
-    GetError, Item, Listing, Set, Store,
+    GetError, Item, Listing, Set, Store, encryption_mark::Roster,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::StoreFault;
@@ -138,4 +138,26 @@ async fn running_runtimes_follow_the_mark() {
     encrypting.before_write(soon(&store)).await.unwrap();
     assert!(!plain.allows_writes());
     assert!(plain.before_write(soon(&store)).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_component_finds_the_mark_of_its_former_name() {
+    let (_world, store) = fresh();
+    let first_of = |encryption, app: &str, names: &[&str]| {
+        let components = names.iter().map(|it| (*it).to_owned()).collect();
+        let roster = Roster { app: app.to_owned(), own: names[0].to_owned(), components };
+        mark(&store, Encryption { is_external: true, ..encryption }, "", names[0])
+            .with_roster(roster)
+    };
+    first_of(keys(), "shop", &["cards", "plain"]).before_write(soon(&store)).await.unwrap();
+    for (app, names, is_allowed) in [
+        ("shop", &["renamed", "plain"][..], false),
+        ("shop", &["renamed", "cards"], true),
+        ("shop", &["added", "cards", "plain"], true),
+        ("shop", &["plain"], true),
+        ("till", &["other"], true),
+    ] {
+        let written = first_of(Encryption::default(), app, names).before_write(soon(&store)).await;
+        assert_eq!(written.is_ok(), is_allowed, "{app} {names:?}");
+    }
 }

@@ -1,7 +1,9 @@
 //! The encryption keys of a state store, from its component, and the refusal of an encrypted store that has none.
 
 use super::adoption::removed_from_place;
-use crate::{Encryption, EncryptionKey, EncryptionMark, api::StateComponent};
+use crate::{
+    Encryption, EncryptionKey, EncryptionMark, api::StateComponent, encryption_mark::Roster,
+};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::Deadline;
 use outrigger_resources::{Component, Issue, Settings, Severity, ValueSource, codes};
@@ -53,7 +55,12 @@ pub(super) async fn guard(
         state.encryption.clone(),
         state.prefix.start(assembly.app_id, assembly.namespace, name),
         name,
-    );
+    )
+    .with_roster(Roster {
+        app: assembly.app_id.to_owned(),
+        own: name.clone(),
+        components: assembly.names_in_files.iter().map(|it| (*it).to_owned()).collect(),
+    });
     if state.encryption.primary.is_none() && state.encryption.secondary.is_none() {
         if allows_unencrypted {
             return Ok(());
@@ -152,5 +159,5 @@ fn keys_missing(component: &Component) -> Failure {
         .help(format!(
             "to switch encryption off, give the key as secondaryEncryptionKey, run `outrigger state reencrypt {name}`, and then remove the key"
         ))
-        .help(format!("if the key is lost, set {ALLOW_UNENCRYPTED} to true"))
+        .help(format!("if the key is lost, or the encrypted values belong to a component that you have removed, set {ALLOW_UNENCRYPTED} to true"))
 }
