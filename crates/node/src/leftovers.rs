@@ -1,5 +1,7 @@
 //! Work that earlier files have left behind: refuses a start that would overtake it, and lists it as a problem.
 
+pub(crate) mod renamed_sagas;
+
 use crate::{Node, blocks::BLOCKS, resources::Loaded};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_command::failure::{Exit, Failure};
@@ -69,6 +71,7 @@ pub(crate) async fn refuse_start(
     components: &Components,
     loaded: &Loaded,
 ) -> Result<(), Failure> {
+    renamed_sagas::refuse_start(node, host, components).await?;
     let world = &*host.world;
     let is_suspect =
         |it: &Leftover| it.waits != Waits::Patiently && !is_revoked(&it.name, components, loaded);

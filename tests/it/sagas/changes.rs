@@ -107,6 +107,35 @@ fn a_renamed_saga_does_not_start_before_its_backlog_is_handled() -> Result<()> {
         assert_eq!(app.wait_for("/do/order", order).len(), order);
         node.stop()?;
     }
+
+    let mut rollback = named("old").launch()?;
+    assert!(!rollback.wait(wait::SOON * 3)?.success());
+    assert!(rollback.log().contains("shop--old has collected events"), "{}", rollback.log());
+    Ok(())
+}
+
+#[test]
+fn a_saga_is_not_renamed_beside_another_runtime() -> Result<()> {
+    let app = services()?;
+    let data = Folder::new("renames")?;
+    let files = Folder::new("renamed-files")?;
+    let name_it = |name| std::fs::write(files.path().join("saga.yaml"), triggered(name, "true"));
+    let runtime = || {
+        let start = Start::sidecar("shop").app_port(app.port).data(data.path());
+        start.flag("--resources-path", &files.path().to_string_lossy())
+    };
+    name_it("old")?;
+    let running = [runtime().ready()?, runtime().ready()?];
+    name_it("new")?;
+    for node in &running {
+        wait::eventually("the reload is refused", || node.log().find("start both sagas"));
+    }
+    let mut deployed = runtime().launch()?;
+    assert!(!deployed.wait(wait::SOON * 3)?.success());
+    assert!(deployed.log().contains("start both sagas"), "{}", deployed.log());
+
+    accepted(&running[0], ORDERS, &json!(1))?;
+    assert_eq!(app.wait_for("/do/order", 1).len(), 1);
     Ok(())
 }
 
@@ -145,5 +174,24 @@ fn a_second_trigger_is_refused_if_kafka_would_put_it_into_the_group_of_the_first
     for allowed in [runtime("consumerGroup", &["bill"]), runtime("consumerID", &["bill", "ship"])] {
         until_shown(&allowed.launch()?, "/v1.0/metadata", "pubsub.kafka");
     }
+    Ok(())
+}
+
+#[test]
+fn neither_a_trigger_nor_a_subscription_in_code_reads_if_kafka_would_put_them_into_one_group()
+-> Result<()> {
+    let app = services()?;
+    let brokers = format!("127.0.0.1:{}", ports::free());
+    let metadata = [("brokers", &*brokers), ("authType", "none"), ("consumerGroup", "shop")];
+    let node = Start::sidecar("shop")
+        .app_port(app.port)
+        .flag("--components", "real")
+        .resource("kafka.yaml", &component("pubsub", "pubsub.kafka", "v1", &metadata))
+        .resource("saga.yaml", &triggered("bill", "true").replace("topic: orders", "topic: news"))
+        .launch()?;
+    until_shown(&node, "/v1.0/metadata", "trigger 1 of bill and the app's subscription");
+    wait::eventually("the trigger is held", || {
+        node.log().find("is not read for bill: with the component's consumerGroup")
+    });
     Ok(())
 }

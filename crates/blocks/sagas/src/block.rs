@@ -6,10 +6,10 @@ use crate::{
     command::Command,
 };
 use outrigger_command::CommandSet;
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_server::{
-    Block, Components, Description, FromStore, Host, Leftover,
+    Block, Description, FromStore, Host,
     ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem},
     recovery::Recovery,
@@ -44,15 +44,6 @@ impl Block for SagasBlock {
         if let Some(workflows) = Workflows::of(host) {
             let _engine = workflows.extension(EXTENSION);
         }
-    }
-
-    fn leftovers<'a>(
-        &self,
-        host: &'a Arc<Host>,
-        components: &'a Components,
-        _: Deadline,
-    ) -> FromStore<'a, Leftover> {
-        Box::pin(api::leftovers::find(host, components))
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {

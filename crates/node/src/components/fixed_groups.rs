@@ -4,43 +4,62 @@
 
 use crate::settings::app::AppSettings;
 use outrigger_command::failure::Failure;
-use outrigger_events::{AnyBroker, api::PubsubComponent};
+use outrigger_events::api::{PubsubComponent, ReservedTopics};
 use outrigger_resources::{Component, saga::Trigger};
 use outrigger_server::{Components, factory::unusable};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 const KAFKA: &str = "pubsub.kafka";
 const FIXED_GROUP: &str = "consumerGroup";
+const APP: &str = "the app's subscription";
 
-/// Checks the `declared` components, from which the `built` ones were made.
+/// Checks the `declared` components, from which the `built` ones were made. Subscriptions in the app's code are not known yet,
+/// so the topics of triggers and replies are reserved against them.
 pub(super) fn check(
     declared: &[&Component],
-    built: &Components,
+    built: &mut Components,
     app: &AppSettings,
 ) -> Result<(), Failure> {
-    for component in declared.iter().filter(|it| it.type_name == KAFKA) {
+    for component in declared.iter().filter(|it| has_fixed_group(it)) {
         let name = &component.head.name;
-        if component.entry(FIXED_GROUP).is_some()
-            && component.literal(FIXED_GROUP).is_none_or(|group| !group.trim().is_empty())
-            && let Some(pubsub) = built.of::<PubsubComponent>().get(name)
-            && matches!(pubsub.broker, AnyBroker::External(_))
-            && let Some((topic, rivals)) =
-                readers(built, pubsub, app).into_iter().find(|(_, it)| it.len() > 1)
-        {
-            let rivals = Vec::from_iter(rivals).join(" and ");
-            let message = format!(
-                "with its {FIXED_GROUP}, {rivals} would each get only a part of the events of {topic}"
-            );
-            return Err(unusable(component, &message).help(
-                "give all readers but one a copy of the component with another name and another consumerGroup; replies must keep this component",
-            ));
+        let Some(pubsub) = built.of::<PubsubComponent>().get(name) else { continue };
+        if !pubsub.broker.is_external() {
+            continue;
         }
+        let mut reserved = BTreeMap::new();
+        for (topic, readers) in readers_by_topic(built, pubsub, app) {
+            let has_app = readers.contains(APP);
+            let count = readers.len();
+            let readers = Vec::from_iter(readers).join(" and ");
+            if count > 1 {
+                let message = format!(
+                    "with its {FIXED_GROUP}, {readers} would each get only a part of the events of {topic}"
+                );
+                return Err(unusable(component, &message).help(
+                    "give all readers but one a copy of the component with another name and another consumerGroup; replies must keep this component",
+                ));
+            }
+            if !has_app {
+                reserved.insert(topic, readers);
+            }
+        }
+        let expects_app = app.channel.as_ref().is_some_and(|it| it.port.is_some());
+        built.insert(name.clone(), Arc::new(ReservedTopics::new(reserved, expects_app)));
     }
     Ok(())
 }
 
+fn has_fixed_group(component: &Component) -> bool {
+    component.type_name == KAFKA
+        && component.entry(FIXED_GROUP).is_some()
+        && component.literal(FIXED_GROUP).is_none_or(|group| !group.trim().is_empty())
+}
+
 /// Who reads each topic of `pubsub` according to the documents, in words.
-fn readers(
+fn readers_by_topic(
     built: &Components,
     pubsub: &PubsubComponent,
     app: &AppSettings,
@@ -53,7 +72,7 @@ fn readers(
     };
     // A runtime without an app opens no declared subscription.
     for subscription in built.subscriptions.iter().filter(|_| app.channel.is_some()) {
-        add(&subscription.pubsub_name, &subscription.topic, "the app's subscription".to_owned());
+        add(&subscription.pubsub_name, &subscription.topic, APP.to_owned());
     }
     for document in &built.workflows {
         for (number, (_, trigger)) in (1_usize..).zip(&document.triggers) {

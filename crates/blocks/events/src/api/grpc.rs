@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     NewMessage,
-    api::{Subscriptions, codes},
+    api::{ReservedTopics, Subscriptions, codes},
 };
 use futures_util::{Stream, StreamExt, stream};
 use http::StatusCode;
@@ -111,6 +111,11 @@ async fn subscribe(
     let (pubsub, opening) = initial(&*host.world, &mut incoming).await?;
     // A stream that opens with the runtime must not get events before the rollouts are read.
     drop(outrigger_server::calls::presence::standby(host).await);
+    if let Some(conflict) =
+        ReservedTopics::against_app(&host.components.load(), &pubsub, &opening.topic)
+    {
+        return Err(refused(&pubsub, &StreamRefused::Invalid(conflict.to_string())).into());
+    }
     let opened = Subscriptions::of(host).open_stream(find(host, &pubsub)?, opening).await;
     let opened = opened.map_err(|why| refused(&pubsub, &why))?;
     tracing::info!(app_id = &*host.app_id, pubsub, "the app has opened a stream of events");

@@ -21,6 +21,7 @@ pub(crate) mod protections;
 pub mod pull;
 pub(crate) mod queues;
 pub(crate) mod readers;
+mod reserved;
 mod schema_check;
 pub mod topics;
 mod upcast;
@@ -33,6 +34,7 @@ pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
 pub use operation::{Topic, key_of};
 pub use problems::overdue;
 pub(crate) use pull::Pullers;
+pub use reserved::{GroupConflict, ReservedTopics};
 pub use upcast::upcast_all;
 
 use outrigger_server::{grpc::Rpc, http::route::Route};

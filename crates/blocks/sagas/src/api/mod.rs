@@ -5,7 +5,7 @@
 //! | `actions.rs` | calls, publishes and marks, and what their answers mean |
 //! | `duties.rs` | which triggers and reply topics are served, from one reload to the next |
 //! | `topics.rs`, `schedules.rs` | serving one of them |
-//! | `leftovers.rs` | the backlog of a trigger whose saga is renamed |
+//! | `renamed_triggers.rs` | renames of sagas that would skip or repeat events |
 //! | `announcer.rs` | publishing the starts and ends of instances |
 //! | `http.rs`, `problems.rs` | the routes; sagas that need an operator or are overdue |
 
@@ -15,8 +15,8 @@ mod calls;
 pub(crate) mod codes;
 mod duties;
 pub mod http;
-pub(crate) mod leftovers;
 mod problems;
+pub mod renamed_triggers;
 mod renames;
 mod schedules;
 mod stream_events;

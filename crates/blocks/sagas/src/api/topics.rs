@@ -9,9 +9,9 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
     AnyBroker, Consumer, Delivery, EventIdentity, SubscribeOptions, SubscriptionHandle, Verdict,
-    api::{HandledBy, PubsubComponent, in_process, retry_policy},
+    api::{GroupConflict, HandledBy, PubsubComponent, ReservedTopics, in_process, retry_policy},
 };
-use outrigger_kernel::{BoxFuture, Wall, non_default_namespace};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, non_default_namespace};
 use outrigger_resources::{
     json::{Json, without_bom},
     saga::{TopicName, Trigger},
@@ -20,7 +20,7 @@ use outrigger_server::{
     Host,
     errors::{Fault, malformed},
     names,
-    problems::{ListedProblem, Severity, report},
+    problems::{ListedProblem, Reported, Severity, report},
     trace::Trace,
 };
 use outrigger_workflow::{Found, Start, Until, WorkflowError, api};
@@ -36,6 +36,8 @@ const STREAM_DELETED: &str = "outrigger.stream.deleted";
 const ID_BYTES_MAX: usize = 1_024;
 /// The pause before another attempt to subscribe, and how long the events in flight have at a stop.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How long a [reserved](ReservedTopics) topic waits for the app before that is a problem.
+const APP_STARTS_WITHIN: Duration = Duration::from_secs(30);
 
 /// The name of a consumer group, without the component's `consumerID` that may stand before it.
 pub(super) fn stable_group(app_id: &str, purpose: &str) -> String {
@@ -64,7 +66,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let find = || host.components.load().of::<PubsubComponent>().get(&topic.pubsub).cloned();
     let reader =
         Arc::new(Reader { host: Arc::clone(host), duty: duty.clone(), stop: stages.stop.clone() });
-    let mut problem = None;
+    let mut problem: Option<(String, Reported)> = None;
     while !stages.stop.is_cancelled() {
         let subscribing =
             subscribe(&reader, find(), topic, (&purpose, dead_letter_topic.clone()), stages.since);
@@ -78,7 +80,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
                 // The broker of an earlier version of a saga may have been removed for good.
                 let is_needed = !matches!(duty, Duty::Replies(_))
                     || host.components.load().workflows.iter().any(is_current);
-                if problem.is_none() && is_needed {
+                if is_needed && problem.as_ref().is_none_or(|(cause, _)| *cause != why) {
                     let what =
                         format!("{}/{} is not read for {purpose}", topic.pubsub, topic.topic);
                     tracing::warn!(app_id = &*host.app_id, "{what}: {why}");
@@ -88,10 +90,10 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
                         &host.storage_name(),
                         what,
                     );
-                    problem = Some(report(
-                        host,
-                        listed.since(host.world.wall()).cause(why).next("outrigger saga check"),
-                    ));
+                    let listed = listed.since(host.world.wall()).cause(why.clone());
+                    // The earlier entry goes first, since both are about the same trigger.
+                    drop(problem.take());
+                    problem = Some((why, report(host, listed.next("outrigger saga check"))));
                 }
                 stages.stop.run_until_cancelled(host.world.sleep(PAUSE)).await;
                 continue;
@@ -112,9 +114,20 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
             () = stages.stop.cancelled() => {}
             () = handle.ended() => {}
             () = component.until_forbidden(&host.app_id, &topic.topic) => {}
+            () = until_app_subscribes(host, topic), if component.broker.is_external() => {}
             () = changed => {}
         }
         handle.stop(PAUSE).await;
+    }
+}
+
+/// Returns when a new version of the app wants a topic that is [reserved](ReservedTopics).
+async fn until_app_subscribes(host: &Host, TopicName { pubsub, topic }: &TopicName) {
+    while !matches!(
+        ReservedTopics::against_runtime(host, pubsub, topic),
+        Some(GroupConflict::With(_))
+    ) {
+        host.world.sleep(PAUSE).await;
     }
 }
 
@@ -132,6 +145,14 @@ async fn subscribe(
         return Err(
             "the scopes of the component do not allow the app to subscribe to it".to_owned()
         );
+    }
+    let world = &*reader.host.world;
+    let patience = Deadline::after(world, APP_STARTS_WITHIN);
+    while let Some(conflict) = ReservedTopics::against_runtime(&reader.host, pubsub, topic) {
+        if !matches!(conflict, GroupConflict::Undecided) || patience.expired(world.mono()) {
+            return Err(conflict.to_string());
+        }
+        world.sleep(PAUSE).await;
     }
     let embedded = match &component.broker {
         AnyBroker::Embedded(broker) => Some(broker),

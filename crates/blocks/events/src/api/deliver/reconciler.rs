@@ -22,7 +22,10 @@ use super::{
     subscription::{Key, Subscription, change_grace, is_same, merge},
     subscriptions::{Desired, Progress, Refusals, Shared, Stage},
 };
-use crate::{AnyBroker, Consumer, Left, SubscribeError, SubscriptionHandle, api::PubsubComponent};
+use crate::{
+    AnyBroker, Consumer, Left, SubscribeError, SubscriptionHandle,
+    api::{PubsubComponent, ReservedTopics},
+};
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_calls::{AppChannel, Health};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, Problem, within};
@@ -379,6 +382,17 @@ impl Reconciler {
         let mut opening = Vec::new();
         for subscription in wanted {
             let key = subscription.key();
+            if let Some(conflict) = ReservedTopics::against_app(&desired.components, &key.0, &key.1)
+            {
+                if let Some(old) = self.serving.remove(&key) {
+                    self.retire(old);
+                }
+                self.refuse(
+                    &key,
+                    &Problem::new("SUBSCRIPTION_INVALID", Kind::Invalid, conflict.to_string()),
+                );
+                continue;
+            }
             let component = desired.components.of::<PubsubComponent>().get(&*key.0);
             let same = self.serving.get(&key).is_some_and(|served| {
                 *served.subscription == **subscription

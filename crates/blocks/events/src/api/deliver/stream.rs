@@ -25,7 +25,10 @@ use super::{
     stream_channel::{Events, Membership, Verdicts},
     subscription::{Key, Kind, Subscription, change_grace, in_flight, is_alike, is_same},
 };
-use crate::{Consumer, SubscribeError, api::PubsubComponent};
+use crate::{
+    Consumer, SubscribeError,
+    api::{PubsubComponent, ReservedTopics},
+};
 use outrigger_kernel::{AppName, Deadline, World, within};
 use outrigger_server::Components;
 use std::{
@@ -231,10 +234,12 @@ impl StreamingSubscriptions {
         for topic in self.open().topics.values() {
             let old = Arc::clone(&topic.component.borrow());
             let app_id = AppName::from_storage_name(&old.app).id();
+            let is_reserved =
+                ReservedTopics::against_app(now, &old.name, &topic.subscription.topic).is_some();
             match now
                 .of::<PubsubComponent>()
                 .get(&*old.name)
-                .filter(|new| new.can_subscribe(app_id, &topic.subscription.topic))
+                .filter(|new| !is_reserved && new.can_subscribe(app_id, &topic.subscription.topic))
             {
                 Some(new) if is_same(&old, new) => {}
                 Some(new) if is_alike(&old, new) => {

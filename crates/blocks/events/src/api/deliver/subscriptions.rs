@@ -249,6 +249,11 @@ impl Subscriptions {
         self.shared.discovery_failure.load_full()
     }
 
+    /// Whether the running app has said what it subscribes to, or is not asked.
+    pub(crate) fn has_app_answered(&self) -> bool {
+        self.shared.is_complete.load(Ordering::Acquire) || !self.shared.target.ask_for_subscriptions
+    }
+
     /// Ends a pause.
     pub async fn resume(&self) {
         self.apply(|desired| desired.paused = false).await;
