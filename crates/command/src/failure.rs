@@ -152,6 +152,11 @@ impl Failure {
         self.0.exit
     }
 
+    /// The location, if it has one.
+    pub fn location(&self) -> Option<&str> {
+        self.0.location.as_deref()
+    }
+
     /// The one-sentence message.
     pub fn what(&self) -> &str {
         &self.0.what

@@ -27,12 +27,14 @@ mod components;
 mod console;
 mod deleted_folder;
 mod engines;
+mod feed;
 mod home;
 pub mod identity;
 mod leftovers;
 mod listeners;
 pub mod logging;
 pub mod peers;
+pub mod pod_identity;
 pub mod policies;
 pub mod ports;
 mod reload;
@@ -43,6 +45,7 @@ mod sidecar;
 pub mod state_features;
 pub mod state_stores;
 pub mod stop_request;
+mod store_readiness;
 mod telemetry;
 pub mod topic_tail;
 
@@ -187,15 +190,14 @@ impl Node {
         Self::open_in(&[DEFAULT_NAMESPACE], settings, environment, world, on_shutdown)
     }
 
-    /// The same for apps in `namespaces`: one that is isolated, or any number that are not.
-    pub fn open_in(
-        namespaces: &[&str],
+    fn open_at(
+        home: Arc<home::Home>,
         settings: NodeSettings,
         environment: Environment,
         world: Arc<dyn World>,
         on_shutdown: OnShutdown,
     ) -> Arc<Self> {
-        let engines = Arc::new(Engines::new(&settings, home::Home::new(namespaces), world));
+        let engines = Arc::new(Engines::new(&settings, home, world));
         let world = engines.world();
         let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
         Arc::new(Self {
@@ -210,7 +212,7 @@ impl Node {
             notices: Mutex::default(),
             reload: Arc::default(),
             ports: ReservedPorts::default(),
-            resources: resources::Cache::new(settings.default_components),
+            resources: resources::Cache::of(&settings),
             watched: Mutex::default(),
             reported_role: Mutex::default(),
             name_resolution_in_use: Mutex::default(),
@@ -257,6 +259,7 @@ impl Node {
             self.engines.peers().iter().for_each(|peers| peers.expect_hosts());
         }
         self.directory.set_starting(true);
+        self.directory.set_strict_ids(self.settings.has_strict_app_ids);
         self.engines.prepare().await;
         self.follow_hold().await;
         if let Err(refusal) = self.follow_home().await {

@@ -7,7 +7,8 @@
 //! All that a reload applies is from one version of the files: it waits until they are at rest, and starts over if one has changed
 //! by the time it has read them.
 
-mod handover;
+mod fed;
+pub(crate) mod handover;
 mod unfinished;
 
 use super::{
@@ -20,7 +21,7 @@ use outrigger_gateway::Gateway;
 use outrigger_kernel::World;
 use outrigger_resources::{Body, Configuration, FilesVersion, Issue, Resource, type_catalog};
 use outrigger_server::{
-    Components,
+    Components, Host, Queue,
     problems::{self, ListedProblem, Reported, Severity},
 };
 use std::{
@@ -52,6 +53,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval between checks for a missing pluggable component.
 const COMPONENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+const NOT_RELOADED: &str = "resources not reloaded, the old ones stay in force";
+
 /// The resources of one app after the last reload, to compare with.
 struct Applied {
     sidecar: Arc<Sidecar>,
@@ -75,6 +78,11 @@ pub(super) fn start(node: &Arc<Node>) {
     let trigger = Arc::clone(&node.reload);
     let feature = |known: &Applied| known.configuration.feature("HotReload").unwrap_or(true);
     let follow = node.settings.reload && known.iter().all(feature);
+    if let Some(feed) = node.feed()
+        && let Some(known) = known.pop()
+    {
+        return fed::start(node, feed, known, follow);
+    }
     let mut watcher = follow.then(|| watch(&folders(&known), &trigger)).flatten();
     if follow {
         // The files were read before there was a watcher, and a start can take long.
@@ -260,23 +268,12 @@ async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion)
                 if known.last_error.as_ref().is_some_and(|(known, _)| *known == last_error) {
                     continue;
                 }
-                let (host, text) =
-                    (known.sidecar.host(), "resources not reloaded, the old ones stay in force");
-                // The error may quote a line with a password, so only the log has it.
-                let problem = ListedProblem::new(
-                    Severity::Error,
-                    "reload-failed",
-                    &host.storage_name(),
-                    text,
-                )
-                .since(node.world.wall())
-                .cause(format!(
-                    "{}; the runtime's log names the file or the component",
-                    failure.code()
-                ))
-                .next(format!("outrigger explain {}", failure.code()));
-                known.last_error = Some((last_error.clone(), problems::report(host, problem)));
-                Notice { code: Some(failure.code()), text: format!("{text}:\n{last_error}") }
+                let problem = list_failure(node, known.sidecar.host(), failure.code());
+                known.last_error = Some((last_error.clone(), problem));
+                Notice {
+                    code: Some(failure.code()),
+                    text: format!("{NOT_RELOADED}:\n{last_error}"),
+                }
             }
         };
         notices.entry(notice).or_default().push(known.sidecar.app_id().to_owned());
@@ -286,13 +283,28 @@ async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion)
         let text = if several { format!("{}: {text}", apps.join(", ")) } else { text };
         Notice { code, text }.log();
     }
+    finish(node);
+    is_postponed
+}
+
+/// Lists a refused reload as a problem. The error may quote a line with a password, so only the log has it.
+fn list_failure(node: &Node, host: &Host, code: &str) -> Reported {
+    let problem =
+        ListedProblem::new(Severity::Error, "reload-failed", &host.storage_name(), NOT_RELOADED)
+            .since(node.world.wall())
+            .cause(format!("{code}; the runtime's log names the file or the component"))
+            .next(format!("outrigger explain {code}"));
+    problems::report(host, problem)
+}
+
+/// Updates what the apps of the node share.
+fn finish(node: &Node) {
     node.merge_endpoints();
     if let Err(failure) = node.resolve_names() {
         let text = "name resolution not reloaded, the old one stays in force";
         Notice { code: Some(failure.code()), text: format!("{text}:\n{failure}") }.log();
     }
     node.print_notices();
-    is_postponed
 }
 
 /// Reloads one app from this `version` of the files; returns a description of the changes, if any were applied.
@@ -344,30 +356,67 @@ async fn refresh(
         return Ok(None);
     }
     Resolution::read(&configuration, &node.world)?;
-    let building =
-        components::build(node, settings, &configuration, &loaded, Some((&*previous, &*secrets)));
-    let mut built = Box::pin(building).await?;
-    // Building has read the files that routes refer to.
-    let referred = referred_files(&built.components);
-    let referred_version = FilesVersion::of(&referred);
-    let queues =
-        Box::pin(handover::prepare(known.sidecar.host(), &previous, &built.components, &loaded))
-            .await?;
-    // Waiting for queues takes a while.
-    if (!referred.is_empty() || !queues.is_empty()) && !version.is_current() {
+    let prepared = Box::pin(prepare(node, known, loaded, configuration, issues)).await?;
+    // Building has read the files that routes refer to, and waiting for queues takes a while.
+    let may_be_outdated =
+        !referred_files(&prepared.built.components).is_empty() || !prepared.queues.is_empty();
+    if may_be_outdated && !version.is_current() {
         known.sockets = sockets_before;
         return Ok(None);
     }
-    handover::keep_until_empty(known.sidecar.host(), queues);
-    known.referred = referred_version;
-    built.issues.extend(issues);
-    known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
-    crate::leftovers::note_reload(known.sidecar.host());
-    known.endings = endings(&loaded, &settings.configuration);
-    known.loaded = loaded;
-    known.configuration = configuration;
+    Box::pin(commit(node, known, prepared)).await;
+    known.endings = endings(&known.loaded, &known.sidecar.settings().configuration);
     known.last_error = None;
     Ok(Some(changes.join(", ")))
+}
+
+/// A reload that can no longer fail. Dropping it changes nothing.
+struct Prepared {
+    loaded: Arc<Loaded>,
+    configuration: Configuration,
+    built: components::Built,
+    referred: FilesVersion,
+    queues: Vec<Box<dyn Queue>>,
+}
+
+/// Builds the new resources, and makes sure that they can take over. `issues` are the warnings about `configuration`.
+async fn prepare(
+    node: &Node,
+    known: &Applied,
+    loaded: Arc<Loaded>,
+    configuration: Configuration,
+    issues: Vec<Issue>,
+) -> Result<Prepared, Failure> {
+    let previous = known.sidecar.host().components.load_full();
+    let secrets = known.sidecar.secrets();
+    let building = components::build(
+        node,
+        known.sidecar.settings(),
+        &configuration,
+        &loaded,
+        Some((&*previous, &*secrets)),
+    );
+    let mut built = Box::pin(building).await?;
+    if !node.settings.allows_leftovers {
+        let host = known.sidecar.host();
+        Box::pin(crate::leftovers::renamed_sagas::refuse_reload(host, &built.components)).await?;
+    }
+    let referred = FilesVersion::of(&referred_files(&built.components));
+    let queues =
+        Box::pin(handover::prepare(known.sidecar.host(), &previous, &built.components, &loaded))
+            .await?;
+    built.issues.extend(issues);
+    Ok(Prepared { loaded, configuration, built, referred, queues })
+}
+
+async fn commit(node: &Node, known: &mut Applied, prepared: Prepared) {
+    let Prepared { loaded, configuration, built, referred, queues } = prepared;
+    handover::keep_until_empty(known.sidecar.host(), queues);
+    known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
+    crate::leftovers::note_reload(known.sidecar.host());
+    known.referred = referred;
+    known.loaded = loaded;
+    known.configuration = configuration;
 }
 
 /// The changed parts of a configuration that take effect only after a restart.

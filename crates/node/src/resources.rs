@@ -1,6 +1,9 @@
 //! Finds and loads an app's resource files, with default components where there are none.
 
-use crate::settings::app::AppSettings;
+use crate::{
+    feed::Feed,
+    settings::{app::AppSettings, node::NodeSettings},
+};
 use outrigger_command::failure::{Exit, Failure, source};
 use outrigger_resources::{Body, Component, Issue, Origin, Resource, Severity};
 use std::{
@@ -16,7 +19,7 @@ const FOLDERS: [&str; 2] = ["resources", "components"];
 const DEFAULTS_FILE: &str = "(defaults)";
 
 /// The components of an app that defines none: state store, broker, locks, configuration, and its variables as secrets.
-const DEFAULTS: [(&str, &str); 5] = [
+pub(crate) const DEFAULTS: [(&str, &str); 5] = [
     ("statestore", "state.outrigger"),
     ("pubsub", "pubsub.outrigger"),
     ("lockstore", "lock.outrigger"),
@@ -69,17 +72,29 @@ pub(super) struct Cache {
     read: Mutex<BTreeMap<Vec<PathBuf>, Arc<Loaded>>>,
     /// Whether apps that bring no components get the defaults.
     defaults: bool,
+    /// Where the files come from, in a pod that the controller serves.
+    pub(super) feed: Option<Arc<Feed>>,
 }
 
 impl Cache {
     pub(super) fn new(defaults: bool) -> Self {
-        Self { read: Mutex::default(), defaults }
+        Self { read: Mutex::default(), defaults, feed: None }
+    }
+
+    pub(super) fn of(settings: &NodeSettings) -> Self {
+        let feed = settings.feed.as_ref().map(|it| Arc::new(Feed::new(it)));
+        Self { feed, ..Self::new(settings.default_components) }
     }
 
     pub(super) fn read(&self, paths: &[PathBuf]) -> Arc<Loaded> {
         let mut cache = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        let read =
-            || Arc::new(if self.defaults { read(paths) } else { read_without_defaults(paths) });
+        let read = || {
+            Arc::new(match &self.feed {
+                Some(feed) => feed.complete(read_without_defaults(paths)),
+                None if self.defaults => read(paths),
+                None => read_without_defaults(paths),
+            })
+        };
         let loaded = cache.entry(paths.to_vec()).or_insert_with(read);
         Arc::clone(loaded)
     }
@@ -105,21 +120,26 @@ pub fn read(paths: &[PathBuf]) -> Loaded {
     // Other resources, such as policies, do not disable the defaults.
     loaded.defaults = components().next().is_none();
     if loaded.defaults || from_home {
-        let mut defaults = defaults();
+        let mut defaults = built_in(&DEFAULTS);
         defaults.retain(|one| components().all(|own| own.head().name != one.head().name));
         loaded.resources.extend(defaults);
     }
     loaded
 }
 
-fn defaults() -> Vec<Resource> {
-    let documents = DEFAULTS.map(|(name, kind)| {
+/// Components that no file declares, from their names and types.
+pub(crate) fn built_in(components: &[(&str, &str)]) -> Vec<Resource> {
+    let documents = components.iter().map(|(name, kind)| {
         format!(
             "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: {name}}}\n\
              spec: {{type: {kind}, version: v1}}\n"
         )
     });
-    outrigger_resources::parse(Path::new(DEFAULTS_FILE), documents.join("---\n").as_bytes()).0
+    outrigger_resources::parse(
+        Path::new(DEFAULTS_FILE),
+        Vec::from_iter(documents).join("---\n").as_bytes(),
+    )
+    .0
 }
 
 /// Whether `component` is one of the built-in defaults.

@@ -10,9 +10,10 @@ use super::{
 };
 use crate::{
     check::{VARIABLE_NOT_SET, list_as_problem},
+    feed::{self, Staged},
     ports::WhenTaken,
     settings::app::AppSettings,
-    telemetry,
+    store_readiness, telemetry,
 };
 use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue};
@@ -92,15 +93,11 @@ impl Sidecar {
         mut settings: AppSettings,
         when_taken: WhenTaken,
     ) -> Result<Arc<Self>, Failure> {
-        let (configuration, issues) = configuration(node, &settings)?;
+        let (Staged { loaded, configuration, issues }, mut built) =
+            Box::pin(first_build(node, &settings)).await?;
         if configuration.metrics.enabled == Some(false) {
             settings.ports.metrics = None;
         }
-        // Validate it before serving, even if another app's name resolution is the one in use.
-        Resolution::read(&configuration, &node.world)?;
-        let loaded = node.resources.read(&settings.resources);
-        let mut built =
-            Box::pin(components::build(node, &settings, &configuration, &loaded, None)).await?;
         built.issues.extend(issues);
         let listeners = Listeners::open(&settings, when_taken, &node.ports)?;
         let channel = match &settings.channel {
@@ -124,7 +121,7 @@ impl Sidecar {
             on_shutdown: Box::new(move |how| on_shutdown(index, how)),
         });
         host.metadata.introduce(settings.profile.clone());
-        host.part().get_or_init(|| node.engines.home.placement.subscribe());
+        node.engines.home.introduce(&host);
         // Without the store, components that need it report the error.
         if let Ok(space) = node.engines.space(Backend::Engine) {
             BLOCKS.iter().for_each(|block| block.open(&host, &space));
@@ -156,6 +153,7 @@ impl Sidecar {
         });
         sidecar.refresh(node, built, configuration, &loaded).await;
         sidecar.apply_profile();
+        sidecar.follow_store(node);
         sidecar.serve(listeners);
         sidecar
             .spawn("app profile", follow_profile(Arc::downgrade(&sidecar), sidecar.stop.clone()));
@@ -388,6 +386,19 @@ impl Sidecar {
         }
     }
 
+    /// Makes the readiness probe [depend on the store](store_readiness), if the settings ask for that.
+    fn follow_store(&self, node: &Node) {
+        if !node.settings.is_ready_with_store {
+            return;
+        }
+        let host = Arc::clone(&self.host);
+        host.health.set_awaits_store(true);
+        let set_ready = move |is_ready: bool| host.health.set_awaits_store(!is_ready);
+        let following = store_readiness::follow(Arc::clone(&node.engines), set_ready);
+        let following = self.stop.clone().run_until_cancelled_owned(Box::pin(following));
+        self.spawn("readiness of the store", async { following.await.unwrap_or_default() });
+    }
+
     /// Whether the app is healthy; `true` without health checks.
     pub(super) fn is_app_healthy(&self) -> bool {
         self.state().is_app_healthy()
@@ -586,6 +597,19 @@ fn register(
     }
 }
 
+/// Reads and builds the resources that an app starts with.
+async fn first_build(node: &Node, settings: &AppSettings) -> Result<(Staged, Built), Failure> {
+    if let Some(feed) = node.feed() {
+        return Ok(Box::pin(feed::start::first_build(feed, node, settings)).await);
+    }
+    let (configuration, issues) = configuration(node, settings)?;
+    // Validate it before serving, even if another app's name resolution is the one in use.
+    Resolution::read(&configuration, &node.world)?;
+    let loaded = node.resources.read(&settings.resources);
+    let built = Box::pin(components::build(node, settings, &configuration, &loaded, None)).await?;
+    Ok((Staged { loaded, configuration, issues }, built))
+}
+
 /// Loads the configuration of an app, with its warnings.
 pub(super) fn configuration(
     node: &Node,
@@ -641,7 +665,9 @@ fn channel(
 /// The API settings: those of the app, and the features that the configuration enables at startup.
 fn api_settings(node: &Node, app: &AppSettings, configuration: &Configuration) -> Settings {
     let features = configuration.features.iter().flatten().filter(|feature| feature.enabled);
+    let token_of_pod = || node.engines.home.pod.as_ref()?.admin_token();
     Settings {
+        admin_token: app.api.admin_token.clone().or_else(token_of_pod),
         drain: node.settings.grace,
         body_memory: Arc::clone(&node.body_memory),
         app: app.channel.clone().unwrap_or_default(),

@@ -106,8 +106,8 @@ pub use resiliency::{
     StaticAnswer, Targets, TimeoutPolicy, default_policy_names, policy_settings, resiliency_schema,
 };
 pub use resolve::{
-    EnvReader, SecretReader, Templates, TlsTexts, is_runtime_secret, resolve, resolve_headers,
-    resolve_tls,
+    EnvReader, SecretReader, Templates, TlsTexts, is_runtime_secret, require_secrets, resolve,
+    resolve_headers, resolve_tls,
 };
 pub use settings::Settings;
 pub use subscription::{BulkSubscribe, RouteRule, Routes, Subscription, is_topic_pattern};

@@ -51,6 +51,15 @@ pub fn resolve(
     (values, issues)
 }
 
+/// Turns the warnings about secrets that could not be resolved into errors.
+pub fn require_secrets(issues: &mut [Issue]) {
+    let of_secrets = [codes::NO_SECRET_STORE.id, codes::SECRET_UNREADABLE.id];
+    for issue in issues.iter_mut().filter(|issue| of_secrets.contains(&issue.code)) {
+        issue.severity = Severity::Error;
+        issue.message = issue.message.replace(EMPTY_NOW, "");
+    }
+}
+
 /// Resolves an endpoint's headers, as for a component's settings.
 #[must_use]
 pub fn resolve_headers(

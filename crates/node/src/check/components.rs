@@ -136,6 +136,18 @@ impl Secrets<'_> {
     }
 }
 
+/// What is wrong with the settings of `component`, whatever its secrets and variables turn out to be.
+#[must_use]
+pub fn written_settings(component: &Component) -> Vec<Issue> {
+    let (values, _) =
+        resolve(component, &|_, _, _| Ok(NOT_KNOWN.to_owned()), &|_| Some(NOT_KNOWN.to_owned()));
+    let mut issues = setting_findings(component, values);
+    if component.ignore_errors == Some(true) {
+        issues.iter_mut().for_each(|issue| issue.severity = issue.severity.min(Severity::Warning));
+    }
+    issues
+}
+
 fn setting_findings(component: &Component, mut values: BTreeMap<String, String>) -> Vec<Issue> {
     let settings = Settings::new(component, &values);
     let is_external = outrigger_connectors::has_connector(&component.type_name)

@@ -7,6 +7,8 @@ mod components;
 mod running;
 mod strictness;
 
+pub use crate::components::backend::unsupported_type;
+pub use components::written_settings;
 pub(crate) use running::{Watched, list_as_problem, refuse_errors};
 pub use strictness::Strictness;
 

@@ -31,6 +31,10 @@ impl Node {
     /// When a typo in a name would leave something open, and with `--strict-resources` for any warning.
     pub fn check_names(&self, subject: Subject) -> Result<(), Failure> {
         self.watched().subject = subject;
+        // The resources of a feed are checked when they have arrived.
+        if self.feed().is_some() {
+            return Ok(());
+        }
         let (findings, has_invalid_files) = self.check_files();
         // The start fails for those files, with a better message than that a name in them is missing.
         if has_invalid_files {

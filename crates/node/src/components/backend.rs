@@ -112,6 +112,16 @@ pub(super) fn decide(
     }
 }
 
+/// Why a sidecar does not serve the type of `component`, unless a pluggable component offers it.
+#[must_use]
+pub fn unsupported_type(component: &Component) -> Option<String> {
+    if outrigger_server::middleware::TYPES.contains(&component.type_name.as_str()) {
+        return None;
+    }
+    let lookups = Lookups { listens: &|_| false, was_external: false, plugged: None };
+    decide(component, ComponentsMode::Real, &lookups).err().map(|unserved| unserved.why)
+}
+
 fn decide_in_complete_build(
     component: &Component,
     mode: ComponentsMode,

@@ -16,7 +16,8 @@ impl Builder<'_> {
     ) -> Result<(), Failure> {
         self.require_answers(&wanted([], [endpoint]), &endpoint.origin)?;
         let env = |name: &str| self.env(name);
-        let secrets = |store: &str, name: &str, key: &str| self.secret(store, name, key);
+        let secrets =
+            |store: &str, name: &str, key: &str| self.secret(&endpoint.origin, store, name, key);
         let name = &endpoint.head.name;
         let wrong = |reason: &dyn std::fmt::Display| {
             Failure::new("OUTR-0015", Exit::Usage, format!("HTTP endpoint {name} cannot be used"))
@@ -72,8 +73,7 @@ impl Builder<'_> {
         }
         self.assembly.built.insert(name.clone(), Arc::new(built));
         self.assembly.built.endpoints.push(name.clone());
-        self.assembly.issues.extend(issues);
-        Ok(())
+        self.report_references(issues)
     }
 }
 

@@ -50,6 +50,9 @@ use std::{
 /// Timeout for probing an address. Loopback connects at once or not at all.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// The reason for a component that is left out on purpose.
+pub(crate) const DENIED: &str = "the configuration denies that type";
+
 /// A hash of the type and the resolved settings of the component of its name.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fingerprint(u64);
@@ -130,7 +133,7 @@ pub(super) async fn build(
     for body in bodies {
         builder.add_document(body)?;
     }
-    fixed_groups::check(&components, &builder.assembly.built, app)?;
+    fixed_groups::check(&components, &mut builder.assembly.built, app)?;
     builder.add_gateway(loaded)?;
     let Builder { assembly, endpoints, fetched, .. } = builder;
     let Assembly { built: components, notices, issues, on_use, .. } = assembly;
@@ -225,7 +228,8 @@ impl Builder<'_> {
                         Err(failure) if component.ignore_errors == Some(true) => {
                             // The error may have occurred after the component was inserted.
                             self.assembly.built.remove(name);
-                            format!("as ignoreErrors says: {}", failure.what())
+                            let why = format!("as ignoreErrors says: {}", failure.what());
+                            self.node.feed().map(|feed| feed.redact(&why)).unwrap_or(why)
                         }
                         outcome => return outcome,
                     }
@@ -236,7 +240,7 @@ impl Builder<'_> {
                 Err(unserved) => unserved.explanation(),
             }
         } else {
-            "the configuration denies that type".to_owned()
+            DENIED.to_owned()
         };
         self.assembly.issues.push(Issue {
             severity: Severity::Warning,
@@ -339,7 +343,8 @@ impl Builder<'_> {
     fn resolve(&mut self, component: &Component) -> Result<BTreeMap<String, String>, Failure> {
         self.require_answers(&references::wanted([component], []), &component.origin)?;
         let env = |name: &str| self.env(name);
-        let secrets = |store: &str, name: &str, key: &str| self.secret(store, name, key);
+        let secrets =
+            |store: &str, name: &str, key: &str| self.secret(&component.origin, store, name, key);
         let (mut values, issues) = outrigger_resources::resolve(component, &secrets, &env);
         let uuid = |setting: &str, position: usize| {
             let place = (&component.head.name, setting, position);
@@ -356,7 +361,7 @@ impl Builder<'_> {
             uuid: &uuid,
         };
         templates.fill(component, &mut values)?;
-        self.report(issues)?;
+        self.report_references(issues)?;
         Ok(values)
     }
 

@@ -1,7 +1,8 @@
 //! Resolves what components depend on before any is built: secret references, which may name an external store, and
 //! connections to pluggable components.
 //!
-//! A secret that is missing becomes an empty setting, unless that setting protects something. A lookup that fails never does: the store's last answer stays in use, and
+//! A secret that is missing becomes an empty setting, unless that setting protects something or secrets are required.
+//! A lookup that fails never does: the store's last answer stays in use, and
 //! without one the component cannot be built.
 
 use super::Builder;
@@ -10,8 +11,10 @@ use futures_util::future::join_all;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::pluggable::Link;
 use outrigger_kernel::{Deadline, World, within};
+use outrigger_kubernetes::feed::SECRET_STORE;
 use outrigger_resources::{
-    Body, Component, HttpEndpoint, INIT_TIMEOUT_DEFAULT, Origin, resolve_headers, resolve_tls,
+    Body, Component, HttpEndpoint, INIT_TIMEOUT_DEFAULT, Issue, Origin, require_secrets,
+    resolve_headers, resolve_tls,
 };
 use outrigger_secrets::{Metadata, Secret, SecretError, api::SecretComponent};
 use outrigger_server::{
@@ -141,6 +144,10 @@ impl Builder<'_> {
 
     /// Fetches secrets concurrently, under one deadline, from the stores that are already built.
     async fn fetch(&mut self, mut wanted: Wanted) {
+        if self.node.feed().is_some() {
+            // The controller has resolved these, so the pod needs no right to read Secrets.
+            wanted.retain(|(store, _)| store != SECRET_STORE);
+        }
         let Fetched { answers, failures, .. } = &mut self.fetched;
         wanted.retain(|place| !answers.contains_key(place) && !failures.contains_key(place));
         let world = &*self.node.world;
@@ -155,7 +162,10 @@ impl Builder<'_> {
                     None if was_read && built.left_out.keys().any(|(_, name)| name == store) => {
                         Err(format!("the secret store {store:?} is left out"))
                     }
-                    None => Ok(Err(format!("there is no secret store {store:?}"))),
+                    None => Ok(Err(format!(
+                        "there is no secret store {store:?}{}",
+                        built.why_left_out(store)
+                    ))),
                 }
             }
         });
@@ -185,8 +195,33 @@ impl Builder<'_> {
         Err(failure.help("check that the secret store is running, and that its settings are right"))
     }
 
-    /// A field of a secret that was fetched.
-    pub(super) fn secret(&self, store: &str, name: &str, key: &str) -> Result<String, String> {
+    /// Keeps the warnings about references, and fails with the first error.
+    pub(super) fn report_references(&mut self, mut issues: Vec<Issue>) -> Result<(), Failure> {
+        if self.node.settings.requires_secrets || self.node.feed().is_some() {
+            require_secrets(&mut issues);
+        }
+        self.report(issues)
+    }
+
+    /// A field of a secret that the resource at `origin` refers to.
+    pub(super) fn secret(
+        &self,
+        origin: &Origin,
+        store: &str,
+        name: &str,
+        key: &str,
+    ) -> Result<String, String> {
+        let Some(feed) = self.node.feed() else { return self.fetched_secret(store, name, key) };
+        let value = if store == SECRET_STORE {
+            feed.secret(origin, name, key).ok_or("the controller has not sent it")?
+        } else {
+            self.fetched_secret(store, name, key)?
+        };
+        feed.hide(&value);
+        Ok(value)
+    }
+
+    fn fetched_secret(&self, store: &str, name: &str, key: &str) -> Result<String, String> {
         let found = self.fetched.answers.get(&(store.to_owned(), name.to_owned()));
         let secret =
             found.cloned().ok_or_else(|| format!("the secret {name:?} was not read"))??;

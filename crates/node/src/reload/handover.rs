@@ -73,7 +73,7 @@ async fn try_out(
 }
 
 /// A component without a probe needs no other system.
-async fn ping(world: &dyn World, probe: Option<&Probe>) -> Result<(), String> {
+pub(crate) async fn ping(world: &dyn World, probe: Option<&Probe>) -> Result<(), String> {
     let Some(probe) = probe else { return Ok(()) };
     let answer = within(world, Deadline::after(world, ANSWER_WITHIN), probe.ping()).await;
     answer.unwrap_or_else(|_| Err("it has not answered in time".to_owned()))

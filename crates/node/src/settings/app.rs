@@ -1,6 +1,6 @@
 //! The settings of one app's sidecar.
 
-use super::{Environment, Layers};
+use super::{Environment, Layers, feed::FeedSettings};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::Profile;
 use outrigger_gateway::GatewaySettings;
@@ -77,6 +77,10 @@ impl AppSettings {
     pub fn read(layers: &Layers, id: &str, called: bool) -> Result<Self, Failure> {
         layers.check_secrets()?;
         let paths = |key| layers.list(key).into_iter().map(PathBuf::from).collect();
+        let (resources, configuration) = match FeedSettings::read(layers)? {
+            Some(feed) => (vec![feed.folder.clone()], feed.configuration_files()),
+            None => (paths("resources.paths"), paths("config.paths")),
+        };
         let channel = called || layers.port("app.port").is_some();
         Ok(Self {
             id: app_id(layers, id)?,
@@ -86,8 +90,8 @@ impl AppSettings {
             profile: profile(layers)?,
             ports: ports(layers)?,
             api: api(layers),
-            resources: paths("resources.paths"),
-            configuration: paths("config.paths"),
+            resources,
+            configuration,
             environment: Environment::default(),
             folder: PathBuf::new(),
             gateway: None,

@@ -329,7 +329,7 @@ pub static CATALOGUE: &[Setting] = &[
         .help("Trust domain of an authority that is made at this start."),
     seconds("identity.certificate-ttl", "certificate-ttl").default("24h").help(
         "Lifetime of the certificates that the local authority issues; they are renewed after two \
-              thirds of it.",
+              thirds of it. Also the lifetime of those that a node gives to pods.",
     ),
     seconds("identity.clock-skew", "clock-skew")
         .default("15m")
@@ -349,6 +349,10 @@ pub static CATALOGUE: &[Setting] = &[
     text("peer.direct-address", "direct-address").help(
         "HOST:PORT that leads to --direct-port from other hosts, behind NAT or a container's port mapping.",
     ),
+    switch("peer.strict-app-ids", "strict-app-ids")
+        .env(&["OUTRIGGER_STRICT_APP_IDS"])
+        .default("false")
+        .help("Let a call reach an app of another namespace only if it names the app as ID.NAMESPACE."),
     seconds("peer.suspect-after", "suspect-after").between("2s", "720h").help(
         "Time without heartbeats after which calls skip a runtime that shares the data folder, at \
               least 2 s; judged by the usual gaps between its heartbeats when unset.",
@@ -368,6 +372,23 @@ pub static CATALOGUE: &[Setting] = &[
         .default("false")
         .help("Refuse a start or a reload for every warning about the files and the tokens."),
     switch("resources.allow-leftovers", "allow-leftovers").default("false").help("Start although work waits for a component that is gone."),
+    switch("resources.default-components", "default-components")
+        .env(&["OUTRIGGER_DEFAULT_COMPONENTS"])
+        .default("true")
+        .help("Give the default components to an app whose files have no component."),
+    switch("resources.require-secrets", "require-secrets")
+        .env(&["OUTRIGGER_REQUIRE_SECRETS"])
+        .default("false")
+        .help("Refuse a start or a reload if a secretKeyRef cannot be resolved, instead of using an empty value."),
+    text("kubernetes.controller", "controller")
+        .env(&["OUTRIGGER_CONTROLLER"])
+        .help("URL of the Kubernetes controller, to get the resources from it instead of from files."),
+    text("kubernetes.controller-root", "controller-root")
+        .env(&["OUTRIGGER_CONTROLLER_ROOT"])
+        .help("Root certificate of the controller, in PEM format."),
+    switch("secrets.disable-builtin-k8s", "disable-builtin-k8s-secret-store")
+        .default("false")
+        .help("With the controller, leave out the built-in secret store `kubernetes`."),
     switch("reload.enabled", "hot-reload")
         .default("true")
         .help("Follow changes of resource files without a restart."),
@@ -382,6 +403,10 @@ pub static CATALOGUE: &[Setting] = &[
     switch("data.ephemeral", "ephemeral")
         .default("false")
         .help("Keep all data in memory; it is lost at exit."),
+    switch("data.ready-with-store", "ready-with-store")
+        .env(&["OUTRIGGER_READY_WITH_STORE"])
+        .default("false")
+        .help("Fail the readiness probe until the store has responded once; on a node of a cluster, until it has caught up and the other nodes reach it."),
     // Backups.
     text("backup.to", "backup-to").help("Back up the store on a schedule: to s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or a folder."),
     seconds("backup.every", "backup-every").default("1m").between("1s", "30d").help("Time between two incremental backups."),
@@ -402,8 +427,20 @@ pub static CATALOGUE: &[Setting] = &[
         .env(&["OUTRIGGER_CLUSTER_PREVIOUS_SECRET"])
         .secret()
         .help("While the cluster's secret changes: the one that --cluster-secret replaces."),
+    switch("cluster.admit-pods", "admit-pods").env(&["OUTRIGGER_ADMIT_PODS"]).default("false").help(
+        "On a node: give Kubernetes pods a certificate for their namespace, in exchange for their service account token.",
+    ),
+    path("pod.token-file", "pod-token-file")
+        .env(&["OUTRIGGER_POD_TOKEN_FILE"])
+        .help("File with this pod's service account token for the audience outrigger; the controller sets it."),
+    text("pod.store-root", "store-root").env(&[super::pod::ROOT_VARIABLE]).help(
+        "The public root of the cluster, which a pod has in place of --cluster-secret; the controller sets it.",
+    ),
     millis("cluster.election-timeout", "election-timeout").default("400ms").between("100ms", "10s").help(
         "A node that has not heard from the leader for 1.5 to 2 times this starts an election; the same on all nodes.",
+    ),
+    one_of("cluster.voters", "cluster-voters", &["3", "5"]).env(&["OUTRIGGER_CLUSTER_VOTERS"]).help(
+        "How many nodes are meant to vote. With 5, the fourth and fifth become voters without `outrigger cluster promote`.",
     ),
     // The process.
     setting("log.level", "log-level", ValueType::Level).help("debug, info, warn, error, or a filter."),
@@ -433,7 +470,6 @@ pub static CATALOGUE: &[Setting] = &[
     list("sentry.jwt-audiences", "sentry-request-jwt-audiences").inert(),
     path("runtime.path", "runtime-path").inert(),
     seconds("bindings.options-timeout", "app-binding-options-timeout").inert(),
-    switch("secrets.disable-builtin-k8s", "disable-builtin-k8s-secret-store").inert(),
 ];
 
 #[cfg(test)]

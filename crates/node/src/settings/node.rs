@@ -7,6 +7,8 @@ use super::{
     cluster::{self, ClusterSettings},
     console::ConsoleSettings,
     data_dir,
+    feed::FeedSettings,
+    pod::PodSettings,
 };
 use crate::check::Strictness;
 use outrigger_calls::without_secrets;
@@ -23,16 +25,26 @@ pub struct NodeSettings {
     pub data: DataLocation,
     /// The cluster that the data folder is to be a node of.
     pub(crate) cluster: ClusterSettings,
+    /// How a Kubernetes pod gets its certificate for the store.
+    pub(crate) pod: Option<PodSettings>,
     /// Which backend serves component types of external systems.
     pub components: ComponentsMode,
     /// Whether apps that bring no components get a store, a broker and the like.
     pub default_components: bool,
+    /// The controller, if the resources come from it.
+    pub(crate) feed: Option<FeedSettings>,
+    /// Whether a secret that cannot be resolved is an error. With the controller it always is.
+    pub(crate) requires_secrets: bool,
     /// Whether HTTP metrics have each request's path as a label, unless the configuration says otherwise.
     pub paths_as_labels: bool,
     /// Whether a warning about the files refuses a start or a reload.
     pub(crate) strictness: Strictness,
     /// Whether to start although work waits for a component that is gone.
     pub(crate) allows_leftovers: bool,
+    /// Whether readiness waits for the store.
+    pub(crate) is_ready_with_store: bool,
+    /// Whether an app id without a namespace finds only apps of the caller's namespace.
+    pub(crate) has_strict_app_ids: bool,
     /// The schedule of backups.
     pub(crate) backups: Option<BackupSettings>,
     /// Whether to follow changes of resource files.
@@ -353,14 +365,19 @@ impl NodeSettings {
         };
         let second = Duration::from_secs(1);
         Ok(Self {
+            pod: PodSettings::read(layers, &data, environment)?,
             backups: BackupSettings::read(layers, &data)?,
             data,
             cluster,
             components: mode,
-            default_components: true,
+            default_components: layers.switch("resources.default-components"),
+            feed: FeedSettings::read(layers)?,
+            requires_secrets: layers.switch("resources.require-secrets"),
             paths_as_labels: false,
             strictness: Strictness::of(layers),
             allows_leftovers: layers.switch("resources.allow-leftovers"),
+            is_ready_with_store: layers.switch("data.ready-with-store"),
+            has_strict_app_ids: layers.switch("peer.strict-app-ids"),
             reload: layers.switch("reload.enabled"),
             reload_interval: layers.duration("reload.interval").unwrap_or_default().max(second),
             grace: layers.duration("shutdown.grace").unwrap_or_default(),

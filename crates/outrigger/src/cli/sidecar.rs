@@ -46,7 +46,7 @@ pub(super) async fn run(args: SidecarArgs, context: Context) -> Outcome {
     }
     let mut launch = launch::sidecar(&layers, &context.environment)?;
     // Like Dapr, `daprd` has no default components.
-    launch.node.default_components = !as_daprd;
+    launch.node.default_components &= !as_daprd;
     launch.node.paths_as_labels = as_daprd;
     launch.apps.iter_mut().for_each(|app| app.settings.api.ask_without_broker = !as_daprd);
     let format = if as_daprd { "text" } else { "auto" };

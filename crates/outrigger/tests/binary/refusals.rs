@@ -229,6 +229,40 @@ fn daprd_has_no_default_components() {
 }
 
 #[test]
+fn a_sidecar_can_do_without_default_components_and_empty_secrets() {
+    let sandbox = Sandbox::new();
+    let port = crate::harness::free_port();
+    let sidecar = |flags: &[&str]| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_outrigger"));
+        command
+            .args([
+                "sidecar",
+                "--app-id",
+                "a",
+                "--ephemeral",
+                "--dapr-http-port",
+                &port.to_string(),
+            ])
+            .args(QUIET)
+            .args(flags)
+            .current_dir(sandbox.path())
+            .env_clear()
+            .env("HOME", sandbox.path());
+        crate::harness::start(command)
+    };
+    sandbox.file(
+        "store.yaml",
+        "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: store}\n\
+         spec: {type: state.in-memory, metadata: [{name: actorStateStore, secretKeyRef: {name: s}}]}\n",
+    );
+    sidecar(&["--resources-path=store.yaml", "--require-secrets"]).until("error[OUTR-0124]");
+    let mut running = sidecar(&["--default-components=false"]);
+    running.until("dapr initialized. Status: Running.");
+    let response = crate::harness::http(port, "GET", "/v1.0/state/statestore/k", "");
+    assert!(response.body.contains("ERR_STATE_STORE_NOT_CONFIGURED"), "{response:?}");
+}
+
+#[test]
 fn two_components_of_one_name() {
     let sandbox = Sandbox::new();
     sandbox.file("resources/a.yaml", MEMCACHED);

@@ -1,0 +1,174 @@
+//! Watches the resources and the Secrets that they refer to, and publishes what follows from them.
+
+use super::{
+    Resources,
+    tracked::{Secrets, Standing, Tracked, Unresolved},
+    view::Entry,
+};
+use crate::{
+    api::{self, Api, Kind, SECRET},
+    definitions::KINDS,
+    gateways::Gateways,
+    watch::{Selection, Watched, any_changed},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// The pause after a change, so that the objects of one `kubectl apply` mostly arrive together.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+/// How many Secrets of one namespace are watched.
+const SECRETS_MAX: usize = 1000;
+/// These reach a gateway among its files.
+const GATEWAY_KINDS: [&str; 2] = ["RoutePolicy", "Composition"];
+
+pub(super) async fn run(resources: Arc<Resources>, gateways: Arc<Gateways>) {
+    let context = &resources.context;
+    let mut follower = Follower::default();
+    for kind in KINDS {
+        if !GATEWAY_KINDS.contains(&kind.name) {
+            follower.kinds.insert(kind, context.api.watch(kind, Selection::default()));
+        }
+    }
+    for watched in follower.kinds.values() {
+        watched.synced().await;
+    }
+    let mut namespaces = context.namespaces.clone();
+    let mut files = gateways.files();
+    files.mark_changed();
+    let mut of_gateways = Vec::new();
+    loop {
+        if files.has_changed().unwrap_or(false) {
+            of_gateways.clear();
+            for ((namespace, app_id), own) in files.borrow_and_update().iter() {
+                of_gateways.push((namespace.clone(), Arc::new(Entry::of_gateway(app_id, own))));
+            }
+        }
+        follower.watches().into_iter().for_each(Watched::mark_seen);
+        let (standings, skipped) = follower.scan(&resources).await;
+        publish(&resources, standings, &of_gateways, skipped);
+        tokio::select! {
+            () = any_changed(follower.watches()) => {}
+            () = namespaces.changed() => {}
+            Ok(()) = files.changed() => files.mark_changed(),
+        }
+        context.world.sleep(DEBOUNCE).await;
+    }
+}
+
+fn publish(
+    resources: &Resources,
+    standings: Vec<Arc<Standing>>,
+    of_gateways: &[(String, Arc<Entry>)],
+    skipped: BTreeSet<String>,
+) {
+    let mut entries = BTreeMap::<String, Vec<_>>::new();
+    let own = standings.iter().map(|it| (api::namespace(&it.object), &it.entry));
+    for (namespace, entry) in
+        own.chain(of_gateways.iter().map(|(namespace, it)| (&**namespace, it)))
+    {
+        entries.entry(namespace.to_owned()).or_default().push(Arc::clone(entry));
+    }
+    let present = resources.views.borrow().clone();
+    let is_first = present.is_none();
+    let next = present.unwrap_or_default().next(entries, skipped);
+    if is_first || next.is_some() {
+        resources.views.send_replace(Some(Arc::new(next.unwrap_or_default())));
+    }
+    resources.standings.send_replace(standings);
+}
+
+#[derive(Default)]
+struct Follower {
+    kinds: BTreeMap<Kind, Watched>,
+    /// By uid.
+    tracked: BTreeMap<String, Tracked>,
+    secrets: SecretWatches,
+}
+
+impl Follower {
+    fn watches(&mut self) -> Vec<&mut Watched> {
+        self.kinds
+            .values_mut()
+            .chain(self.secrets.0.values_mut().flat_map(BTreeMap::values_mut))
+            .collect()
+    }
+
+    /// The standing of each served resource, and the namespaces of the others.
+    async fn scan(&mut self, resources: &Resources) -> (Vec<Arc<Standing>>, BTreeSet<String>) {
+        let context = &resources.context;
+        let mut known = std::mem::take(&mut self.tracked);
+        // The watches that nothing takes over end with this scan.
+        let mut former_secrets = std::mem::take(&mut self.secrets);
+        let mut standings = Vec::new();
+        let mut skipped = BTreeSet::new();
+        for (kind, watched) in &self.kinds {
+            for object in watched.all() {
+                let namespace = api::namespace(&object);
+                if !context.namespaces.is_served(namespace) {
+                    skipped.insert(namespace.to_owned());
+                    continue;
+                }
+                let uid = object["metadata"]["uid"].as_str().unwrap_or_default();
+                let mut tracked = known.remove(uid).unwrap_or_else(|| Tracked::new(*kind));
+                if tracked.update(&object, resources.check) {
+                    // Reading thousands of documents must not hold up the webhooks.
+                    tokio::task::yield_now().await;
+                }
+                let secrets = self.secrets.read(
+                    &context.api,
+                    namespace,
+                    tracked.secret_names(),
+                    &mut former_secrets,
+                );
+                standings.push(tracked.standing(secrets));
+                self.tracked.insert(uid.to_owned(), tracked);
+            }
+        }
+        (standings, skipped)
+    }
+}
+
+/// A watch for each referenced Secret, by namespace and name. No other Secret reaches the controller.
+#[derive(Default)]
+struct SecretWatches(BTreeMap<String, BTreeMap<String, Watched>>);
+
+impl SecretWatches {
+    /// What is known of the Secrets `names`. Their watches are taken over from `former`, or started.
+    fn read(
+        &mut self,
+        api: &Api,
+        namespace: &str,
+        names: BTreeSet<String>,
+        former: &mut Self,
+    ) -> Secrets {
+        let mut secrets = Secrets::new();
+        for name in names {
+            let watches = self.0.entry(namespace.to_owned()).or_default();
+            if watches.len() >= SECRETS_MAX && !watches.contains_key(&name) {
+                secrets.insert(name, Err(Unresolved::TooMany(SECRETS_MAX)));
+                continue;
+            }
+            let watched = watches.entry(name.clone()).or_insert_with(|| {
+                let running = former.0.get_mut(namespace).and_then(|it| it.remove(&name));
+                running.unwrap_or_else(|| {
+                    let selection = Selection {
+                        namespace: Some(namespace.to_owned()),
+                        name: Some(name.clone()),
+                        ..Selection::default()
+                    };
+                    api.watch(SECRET, selection)
+                })
+            });
+            let secret = if watched.is_synced() {
+                Ok(watched.get(namespace, &name))
+            } else {
+                Err(Unresolved::Pending(name.clone()))
+            };
+            secrets.insert(name, secret);
+        }
+        secrets
+    }
+}

@@ -1,0 +1,123 @@
+//! Resources: from the API server to the sidecars, and their reports back into each resource's status.
+//!
+//! ```text
+//! watches -> follow.rs -> tracked.rs -> view.rs -> stream.rs <-> sidecars
+//!                                                     |
+//! status, Events, last_good.rs <- writer.rs <- tally.rs, replicas.rs
+//! ```
+//!
+//! Each replica serves its own sidecars from its own watches. Only the holder of the Lease writes.
+
+mod examine;
+mod follow;
+pub(crate) mod last_good;
+mod replicas;
+mod stream;
+mod summary;
+mod tally;
+#[cfg(test)]
+mod tests;
+mod tracked;
+mod view;
+mod writer;
+
+pub use examine::{Check, document};
+
+use crate::{
+    admission::Verdict,
+    api::{self, SECRET},
+    context::Context,
+    gateways::Gateways,
+    server::{self, Body},
+};
+use examine::Examined;
+use futures_util::future::join_all;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use outrigger_kernel::{Deadline, within};
+use outrigger_kubernetes::feed;
+use serde_json::Value;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::{Semaphore, watch};
+
+/// How many sidecars are authenticated at a time. Each needs a connection to the API server for that.
+const REVIEWS_MAX: usize = 8;
+/// How long an apply waits to learn whether its Secrets exist.
+const SECRETS_WITHIN: Duration = Duration::from_secs(1);
+
+/// The resources of all served namespaces, and the sidecars that this replica sends them to.
+pub(crate) struct Resources {
+    context: Arc<Context>,
+    check: Check,
+    /// `None` until each kind has been listed.
+    views: watch::Sender<Option<Arc<view::Views>>>,
+    /// What the status of each resource is made from.
+    standings: watch::Sender<Vec<Arc<tracked::Standing>>>,
+    sidecars: tally::Sidecars,
+    replicas: replicas::Replicas,
+    reviews: Semaphore,
+}
+
+/// Starts to watch the resources, and to write their status.
+pub(crate) fn start(
+    context: Arc<Context>,
+    check: Check,
+    gateways: Arc<Gateways>,
+) -> Arc<Resources> {
+    let resources = Arc::new(Resources {
+        replicas: replicas::Replicas::new(&context),
+        context,
+        check,
+        views: watch::Sender::new(None),
+        standings: watch::Sender::new(Vec::new()),
+        sidecars: tally::Sidecars::default(),
+        reviews: Semaphore::new(REVIEWS_MAX),
+    });
+    resources.spawn("resources", follow::run(Arc::clone(&resources), gateways));
+    resources.spawn("status of resources", writer::run(Arc::clone(&resources)));
+    resources
+}
+
+impl Resources {
+    /// Responds to a sidecar or another replica.
+    pub(crate) async fn serve(self: &Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+        let response = match request.uri().path() {
+            feed::PATH => Box::pin(stream::open(self, request)).await,
+            replicas::PATH => Box::pin(replicas::respond(self, request)).await,
+            _ => return server::text(StatusCode::NOT_FOUND, "there is nothing at this path"),
+        };
+        response.unwrap_or_else(|denial| server::text(denial.status(), denial.to_string()))
+    }
+
+    /// Refuses what the loader refuses. What may come later, such as a Secret or a pluggable component, only gets a warning.
+    pub(crate) async fn validate(&self, object: &Value) -> Verdict {
+        // An invalid resource must still get rid of its finalizers.
+        if !object["metadata"]["deletionTimestamp"].is_null() {
+            return Verdict::default();
+        }
+        let examined = Examined::new(&document(object), self.check);
+        let mut warnings = examined.warnings.clone();
+        warnings.extend(examined.unsupported.clone());
+        if !examined.is_accepted() {
+            return Verdict { refusal: Some(examined.errors.join("\n")), warnings };
+        }
+        let mut lookups = Vec::new();
+        for (name, keys) in &examined.secrets {
+            lookups.push(async move {
+                let secret =
+                    self.context.api.get(SECRET, api::namespace(object), name).await.ok()?;
+                tracked::values(name, keys, secret.as_ref()).err()
+            });
+        }
+        let world = &*self.context.world;
+        let missing =
+            within(world, Deadline::after(world, SECRETS_WITHIN), join_all(lookups)).await;
+        warnings.extend(missing.unwrap_or_default().iter().flatten().map(ToString::to_string));
+        Verdict { refusal: None, warnings }
+    }
+
+    fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let work = self.context.stopping.clone().run_until_cancelled_owned(Box::pin(work));
+        drop(self.context.world.spawn(name, Box::pin(async { work.await.unwrap_or_default() })));
+    }
+}

@@ -1,0 +1,192 @@
+//! The feed of one sidecar: finds out whose it is, sends the changes, and takes the reports.
+
+use super::{
+    Resources,
+    view::{Subscriber, View},
+};
+use crate::{
+    api::{ApiError, Kind},
+    server::Body,
+};
+use bytes::Bytes;
+use http::{HeaderMap, Request, Response, StatusCode, header::AUTHORIZATION};
+use http_body_util::{
+    BodyExt,
+    channel::{Channel, SendError, Sender},
+};
+use hyper::body::Incoming;
+use outrigger_kernel::{Deadline, within};
+use outrigger_kubernetes::{
+    feed::{
+        self, FeedError, Frame, HEARTBEAT, HEARTBEAT_INTERVAL, Lines, REPORT_BYTES_MAX, SILENCE_MAX,
+    },
+    review::{self, Refusal, ReviewedPod},
+};
+use std::{sync::Arc, time::Duration};
+
+const TOKEN_REVIEW: Kind = Kind::new("authentication.k8s.io", "v1", "TokenReview", "tokenreviews");
+const POD: Kind = Kind::new("", "v1", "Pod", "pods");
+const HELLO_BYTES_MAX: usize = 4096;
+/// How many lines may wait for the network.
+const QUEUED_LINES_MAX: usize = 16;
+/// A stream ends after one to two times this, so that the pod has to prove itself again and the replicas even out.
+const LIFETIME: Duration = Duration::from_secs(1800);
+
+/// Why a request is not served.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Denial {
+    #[error("the request has no bearer token")]
+    NoToken,
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error("only the controller's replicas may ask for this")]
+    NoReplica,
+    #[error("the token cannot be verified: {0}")]
+    Unverified(#[from] ApiError),
+    #[error("the controller has not read all resources yet")]
+    Starting,
+    #[error(transparent)]
+    Malformed(#[from] FeedError),
+}
+
+impl Denial {
+    pub(super) fn status(&self) -> StatusCode {
+        match self {
+            Self::NoToken => StatusCode::UNAUTHORIZED,
+            Self::Refused(_) | Self::NoReplica => StatusCode::FORBIDDEN,
+            Self::Unverified(_) | Self::Starting => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Malformed(_) => StatusCode::BAD_REQUEST,
+        }
+    }
+}
+
+pub(super) fn token(headers: &HeaderMap) -> Result<&str, Denial> {
+    let token = headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
+    token.filter(|it| it.len() <= review::TOKEN_BYTES_MAX).ok_or(Denial::NoToken)
+}
+
+/// The pod that `token` belongs to.
+pub(super) async fn pod_of(resources: &Resources, token: &str) -> Result<ReviewedPod, Denial> {
+    let _turn = resources.reviews.acquire().await;
+    let response = resources.context.api.create(TOKEN_REVIEW, &review::token_review(token)).await?;
+    Ok(review::reviewed_pod(&response)?)
+}
+
+/// Starts the feed that `request` asks for.
+pub(super) async fn open(
+    resources: &Arc<Resources>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Denial> {
+    let context = &resources.context;
+    let world = &*context.world;
+    if resources.views.borrow().is_none() {
+        return Err(Denial::Starting);
+    }
+    let (head, body) = request.into_parts();
+    let pod = pod_of(resources, token(&head.headers)?).await?;
+    if !context.namespaces.is_served(&pod.namespace) {
+        return Err(Refusal::NotServed(pod.namespace).into());
+    }
+    let turn = resources.reviews.acquire().await;
+    let object = context.api.get(POD, &pod.namespace, &pod.name).await?;
+    drop(turn);
+    let app_id = pod.app_id(object.as_ref())?;
+    let is_gateway =
+        object.is_some_and(|it| it["metadata"]["labels"][feed::GATEWAY_LABEL].is_string());
+    let mut lines = Lines::new(body);
+    let hello = within(
+        world,
+        Deadline::after(world, SILENCE_MAX),
+        lines.read_up_to(HELLO_BYTES_MAX, world),
+    )
+    .await;
+    let hello = hello.map_err(FeedError::from)??;
+    let subscriber =
+        Subscriber { namespace: pod.namespace, pod: pod.name, app_id, is_gateway, hello };
+    let (sender, body) = Channel::<Bytes>::new(QUEUED_LINES_MAX);
+    resources.spawn("feed", run(Arc::clone(resources), Arc::new(subscriber), lines, sender));
+    Ok(Response::new(body.boxed_unsync()))
+}
+
+async fn run(
+    resources: Arc<Resources>,
+    subscriber: Arc<Subscriber>,
+    mut lines: Lines,
+    sender: Sender<Bytes>,
+) {
+    let context = &resources.context;
+    let world = &*context.world;
+    let lifetime = LIFETIME + Duration::from_secs(world.random() % LIFETIME.as_secs());
+    let replaced = resources.sidecars.join(&subscriber);
+    context.metrics.feeds.inc();
+    let receiving = async {
+        loop {
+            match lines.read_up_to(REPORT_BYTES_MAX, world).await {
+                Ok(report) => resources.sidecars.report(&subscriber, report),
+                Err(error) => break error,
+            }
+        }
+    };
+    tokio::select! {
+        error = receiving => tracing::debug!(%error, pod = subscriber.pod, "a feed has ended"),
+        _ = send(&resources, &subscriber, sender) => {}
+        () = replaced.cancelled() => {}
+        () = world.sleep(lifetime) => {}
+    }
+    context.metrics.feeds.dec();
+    resources.sidecars.leave(&subscriber);
+}
+
+/// Sends changes for as long as the namespace is served. A slow sidecar skips views, so nothing piles up for it.
+async fn send(
+    resources: &Resources,
+    subscriber: &Subscriber,
+    mut sender: Sender<Bytes>,
+) -> Result<(), SendError> {
+    let world = &*resources.context.world;
+    let mut views = resources.views.subscribe();
+    let mut namespaces = resources.context.namespaces.clone();
+    let mut sent = Arc::<View>::default();
+    let mut sent_defaults = None;
+    let mut heartbeat = world.sleep(HEARTBEAT_INTERVAL);
+    while namespaces.is_served(&subscriber.namespace) {
+        let view = views.borrow_and_update().as_ref().and_then(|it| it.of(&subscriber.namespace));
+        if let Some(view) = view.filter(|it| it.is_complete_for(subscriber)) {
+            let mut defaults = Vec::new();
+            if namespaces.has_default_components(&subscriber.namespace) {
+                // Even a Component that is invalid, or for other apps, takes the name.
+                defaults.extend(
+                    subscriber
+                        .hello
+                        .defaults
+                        .iter()
+                        .filter(|name| !view.has_component(name))
+                        .cloned(),
+                );
+            }
+            let mut has_news = sent_defaults.as_ref() != Some(&defaults);
+            for key in view.changes_since(&sent) {
+                for line in view.lines(key, &sent, subscriber) {
+                    sender.send_data(line).await?;
+                    has_news = true;
+                }
+            }
+            if has_news {
+                sent_defaults = Some(defaults.clone());
+                sender
+                    .send_data(feed::line(&Frame::Complete { revision: view.revision, defaults }))
+                    .await?;
+            }
+            sent = view;
+        }
+        tokio::select! {
+            _ = views.changed() => {}
+            () = namespaces.changed() => {}
+            () = &mut heartbeat => {
+                sender.send_data(Bytes::from_static(HEARTBEAT)).await?;
+                heartbeat = world.sleep(HEARTBEAT_INTERVAL);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! The sidecars that are connected to this replica, and how many of them have loaded each resource.
+
+use super::view::{Audience, Listed, Subscriber, Views};
+use outrigger_kubernetes::feed::Report;
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+use tokio_util::sync::CancellationToken;
+
+/// How much of a sidecar's message is shown.
+const MESSAGE_CHARACTERS_MAX: usize = 600;
+
+/// By namespace and key. A resource without sidecars has none.
+pub(super) type Tallies = BTreeMap<String, BTreeMap<String, Tally>>;
+
+/// What the sidecars that get a resource have made of its newest offered version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Tally {
+    /// The id of that version.
+    pub(super) id: String,
+    pub(super) total: u32,
+    pub(super) loaded: u32,
+    /// Those that cannot start because of another resource.
+    pub(super) waiting: u32,
+    /// The reason of the first pod that waits.
+    pub(super) wait: Option<String>,
+    /// The reason of the first pod that has refused the version.
+    pub(super) refusal: Option<String>,
+}
+
+impl Tally {
+    /// Adds the sidecars of a replica, which may not have the same version yet.
+    pub(super) fn add(&mut self, other: &Self) {
+        self.total += other.total;
+        if other.id == self.id {
+            self.loaded += other.loaded;
+            self.waiting += other.waiting;
+            self.wait = self.wait.iter().chain(&other.wait).min().cloned();
+            self.refusal = self.refusal.iter().chain(&other.refusal).min().cloned();
+        }
+    }
+
+    fn count(&mut self, listed: &Listed, sidecar: &Sidecar) {
+        let Sidecar { subscriber, report, .. } = sidecar;
+        self.total += 1;
+        let has_version = listed.entry.versions.first().is_some_and(|it| it.is_for(subscriber));
+        if !has_version || report.revision < listed.since {
+            return;
+        }
+        let message = |verb: &str, why: &str| {
+            let why = String::from_iter(
+                why.chars().filter(|it| !it.is_control()).take(MESSAGE_CHARACTERS_MAX),
+            );
+            format!("pod {}{verb}: {why}", subscriber.pod)
+        };
+        if let Some(why) = report.refusals.get(&listed.entry.key) {
+            self.refusal.get_or_insert_with(|| message("", why));
+        } else if let Some(why) = &report.waits {
+            self.waiting += 1;
+            self.wait.get_or_insert_with(|| message(" cannot start", why));
+        } else {
+            self.loaded += 1;
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Sidecar {
+    subscriber: Arc<Subscriber>,
+    report: Arc<Report>,
+    replaced: CancellationToken,
+}
+
+#[derive(Default)]
+pub(super) struct Sidecars(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// By namespace and pod.
+    connected: BTreeMap<(String, String), Sidecar>,
+    /// How often `connected` has changed.
+    changes: u64,
+    counted: Arc<Tallies>,
+    /// The changes, and the revision of the views, that `counted` is for.
+    counted_at: (u64, u64),
+}
+
+impl Sidecars {
+    /// Adds a sidecar. A pod has one feed, so the result is cancelled when it opens another.
+    pub(super) fn join(&self, subscriber: &Arc<Subscriber>) -> CancellationToken {
+        let replaced = CancellationToken::new();
+        let sidecar = Sidecar {
+            subscriber: Arc::clone(subscriber),
+            report: Arc::default(),
+            replaced: replaced.clone(),
+        };
+        if let Some(former) = self.change().connected.insert(place(subscriber), sidecar) {
+            former.replaced.cancel();
+        }
+        replaced
+    }
+
+    pub(super) fn report(&self, subscriber: &Arc<Subscriber>, report: Report) {
+        if let Some(sidecar) = self.change().own(subscriber) {
+            sidecar.report = Arc::new(report);
+        }
+    }
+
+    pub(super) fn leave(&self, subscriber: &Arc<Subscriber>) {
+        let mut state = self.change();
+        if state.own(subscriber).is_some() {
+            state.connected.remove(&place(subscriber));
+        }
+    }
+
+    pub(super) fn tallies(&self, views: &Views) -> Arc<Tallies> {
+        let state = self.state();
+        let now = (state.changes, views.revision);
+        if state.counted_at == now {
+            return Arc::clone(&state.counted);
+        }
+        let sidecars = Vec::from_iter(state.connected.values().cloned());
+        drop(state);
+        let by_namespace =
+            sidecars.chunk_by(|one, next| one.subscriber.namespace == next.subscriber.namespace);
+        let counted = Arc::new(Tallies::from_iter(by_namespace.filter_map(|sidecars| {
+            let namespace = &sidecars.first()?.subscriber.namespace;
+            let view = views.of(namespace)?;
+            Some((namespace.clone(), count(&view.entries, sidecars)))
+        })));
+        let mut state = self.state();
+        state.counted = Arc::clone(&counted);
+        state.counted_at = now;
+        counted
+    }
+
+    fn change(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state();
+        state.changes += 1;
+        state
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// The entry of this very stream, and not of a later one of its pod.
+    fn own(&mut self, subscriber: &Arc<Subscriber>) -> Option<&mut Sidecar> {
+        self.connected
+            .get_mut(&place(subscriber))
+            .filter(|it| Arc::ptr_eq(&it.subscriber, subscriber))
+    }
+}
+
+fn place(subscriber: &Subscriber) -> (String, String) {
+    (subscriber.namespace.clone(), subscriber.pod.clone())
+}
+
+/// The tallies of one namespace.
+fn count(entries: &BTreeMap<String, Listed>, sidecars: &[Sidecar]) -> BTreeMap<String, Tally> {
+    let mut by_app = BTreeMap::<_, Vec<_>>::new();
+    for sidecar in sidecars {
+        by_app.entry(&sidecar.subscriber.app_id).or_default().push(sidecar);
+    }
+    let mut tallies = BTreeMap::new();
+    for (key, listed) in entries {
+        let audience: Vec<&Sidecar> = match &listed.entry.audience {
+            Audience::Scoped(apps) => BTreeSet::from_iter(apps)
+                .into_iter()
+                .filter_map(|app| by_app.get(app))
+                .flatten()
+                .copied()
+                .collect(),
+            audience => sidecars.iter().filter(|it| audience.includes(&it.subscriber)).collect(),
+        };
+        if !audience.is_empty() {
+            let mut tally = Tally { id: listed.entry.id().to_owned(), ..Tally::default() };
+            audience.into_iter().for_each(|sidecar| tally.count(listed, sidecar));
+            tallies.insert(key.clone(), tally);
+        }
+    }
+    tallies
+}

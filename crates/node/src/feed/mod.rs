@@ -1,0 +1,282 @@
+//! The resources of a sidecar that gets them from the Kubernetes controller.
+//!
+//! `receive.rs` keeps the newest set that the controller offers. `start.rs`, and later `plan.rs` with `reload/fed.rs`, choose a
+//! version of each resource. That choice is *staged*: written into a folder in memory, where the loader and the checks read it like
+//! any other. Only the task that reads the folder writes it, so no file is ever seen half written.
+
+mod folder;
+pub(crate) mod plan;
+mod receive;
+mod redact;
+pub(crate) mod start;
+#[cfg(test)]
+mod tests;
+
+use crate::{
+    Node,
+    resolution::Resolution,
+    resources::{self, Loaded},
+    settings::{app::AppSettings, feed::FeedSettings},
+    sidecar,
+};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_kubernetes::feed::{self, Report, SECRET_STORE, Set, Version};
+use outrigger_resources::{
+    Body, Component, Configuration, Issue, NamedValue, Origin, Severity, ValueSource,
+};
+use outrigger_server::Components;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+use tokio::sync::watch;
+
+/// The kind in the key of a default component, which has no files.
+const DEFAULT: &str = "Default";
+const COMPONENT: &str = "Component";
+/// Where Kubernetes mounts the pod's own credentials, unless the pod does without.
+const ACCOUNT_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+/// How many refusals are reported with their reasons.
+const REASONS_MAX: usize = 100;
+
+/// One version of each resource, by key.
+pub(crate) type Selection = BTreeMap<String, Arc<Version>>;
+
+/// A set, with the default components among its offers.
+#[derive(Default)]
+pub(crate) struct Received {
+    /// The number of its connection. Revisions mean nothing on another.
+    connection: u64,
+    pub(crate) set: Set,
+}
+
+/// The staged resources, read and checked.
+pub(crate) struct Staged {
+    pub(crate) loaded: Arc<Loaded>,
+    pub(crate) configuration: Configuration,
+    /// The warnings about the configuration.
+    pub(crate) issues: Vec<Issue>,
+}
+
+/// Why a selection cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rejection {
+    /// The resource at fault, if that is known.
+    pub(crate) key: Option<String>,
+    /// One line, without secret values.
+    pub(crate) reason: String,
+}
+
+pub(crate) struct Feed {
+    settings: FeedSettings,
+    /// `None` until the first set is complete.
+    pub(crate) received: watch::Sender<Option<Arc<Received>>>,
+    /// The last report, and the connection that it is for.
+    report: watch::Sender<Option<(u64, Report)>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// At first the copy of an earlier process, so that a command in the pod finds the resources too.
+    staged: Option<Selection>,
+    /// What the folder has, if that is known.
+    written: Option<Selection>,
+    /// The secret values that the staged resources have used, from any store.
+    used_secrets: BTreeSet<String>,
+}
+
+impl Node {
+    pub(crate) fn feed(&self) -> Option<&Arc<Feed>> {
+        self.resources.feed.as_ref()
+    }
+}
+
+impl Feed {
+    pub(crate) fn new(settings: &FeedSettings) -> Self {
+        Self {
+            settings: settings.clone(),
+            received: watch::Sender::new(None),
+            report: watch::Sender::new(None),
+            state: Mutex::new(State {
+                staged: folder::read_copy(&settings.folder),
+                ..State::default()
+            }),
+        }
+    }
+
+    pub(crate) fn staged(&self) -> Option<Selection> {
+        self.state().staged.clone()
+    }
+
+    /// Makes `selection` what the node reads.
+    pub(crate) fn stage(&self, node: &Node, selection: &Selection) -> Result<(), Failure> {
+        let folder = &self.settings.folder;
+        let written = self.state().written.take();
+        folder::write(folder, written.as_ref(), selection).map_err(|error| {
+            Failure::new("OUTR-0016", Exit::Failed, "the resources cannot be stored")
+                .at(folder.display())
+                .why(error)
+        })?;
+        let staged = Some(selection.clone());
+        *self.state() = State { written: staged.clone(), staged, used_secrets: BTreeSet::new() };
+        node.resources.clear();
+        Ok(())
+    }
+
+    /// Stages and reads `selection`. Fails with the first error, so that one resource can be blamed.
+    pub(crate) fn read(
+        &self,
+        node: &Node,
+        app: &AppSettings,
+        selection: &Selection,
+    ) -> Result<Staged, Failure> {
+        for name in &self.settings.configurations {
+            if !selection.contains_key(&feed::key("Configuration", name)) {
+                return Err(Failure::new(
+                    "OUTR-0016",
+                    Exit::NotFound,
+                    format!("the Configuration {name} does not exist"),
+                ));
+            }
+        }
+        self.stage(node, selection)?;
+        let loaded = node.resources.read(&app.resources);
+        let of_check = node.check_before_reload();
+        if let Some(error) =
+            loaded.issues.iter().chain(&of_check).find(|it| it.severity == Severity::Error)
+        {
+            return Err(error.into());
+        }
+        let (configuration, issues) = sidecar::configuration(node, app)?;
+        Resolution::read(&configuration, &node.world)?;
+        Ok(Staged { loaded, configuration, issues })
+    }
+
+    /// Keeps `selection` for a restart of the container.
+    pub(crate) fn keep_copy(&self, selection: &Selection) {
+        if let Err(error) = folder::write_copy(&self.settings.folder, selection) {
+            tracing::warn!(%error, "cannot keep a copy of the resources; a restart will wait for the controller");
+        }
+    }
+
+    /// Adds to the staged files what they do not say themselves.
+    pub(crate) fn complete(&self, mut loaded: Loaded) -> Loaded {
+        // A shared Configuration may restrict a secret store that only other apps get. Beside built-in stores alone, that is no typo.
+        loaded.defaults = true;
+        for resource in &mut loaded.resources {
+            if let Body::Component(component) = &mut resource.body {
+                keep_names_of_dapr(component);
+                loaded.defaults &= component.block() != "secretstores";
+            }
+        }
+        let staged = self.staged().unwrap_or_default();
+        let is_staged = |kind, name: &str| staged.contains_key(&feed::key(kind, name));
+        let mut built_in = Vec::from_iter(
+            resources::DEFAULTS.into_iter().filter(|(name, _)| is_staged(DEFAULT, name)),
+        );
+        if self.settings.has_secret_store
+            && cfg!(feature = "kubernetes")
+            && Path::new(ACCOUNT_TOKEN).exists()
+        {
+            built_in.push((SECRET_STORE, "secretstores.kubernetes"));
+        }
+        built_in.retain(|(name, _)| !is_staged(COMPONENT, name));
+        loaded.resources.extend(resources::built_in(&built_in));
+        loaded
+    }
+
+    /// A value that the controller has sent with the resource at `origin`. A version that stays in force keeps its own values.
+    pub(crate) fn secret(&self, origin: &Origin, name: &str, key: &str) -> Option<String> {
+        let (_, version) = self.owner(&origin.file)?;
+        Some(String::from_utf8_lossy(&version.secrets.get(name)?.get(key)?.0).into_owned())
+    }
+
+    /// Keeps `value` out of the reasons that are logged and reported.
+    pub(crate) fn hide(&self, value: &str) {
+        self.state().used_secrets.insert(value.to_owned());
+    }
+
+    pub(crate) fn redact(&self, text: &str) -> String {
+        redact::redact(text, &self.state().used_secrets)
+    }
+
+    /// `failure` of the staged resources.
+    pub(crate) fn rejection(&self, failure: Failure) -> Rejection {
+        let file = failure.location().and_then(|location| location.split(':').next());
+        let key = file.and_then(|file| self.owner(Path::new(file))).map(|(key, _)| key);
+        let issue = failure.into_issue(&Origin::file(&self.settings.folder));
+        Rejection { key, reason: format!("{} ({})", self.redact(&issue.message), issue.code) }
+    }
+
+    /// Tells the controller what has become of `received`.
+    pub(crate) fn report(
+        &self,
+        received: &Received,
+        mut refusals: BTreeMap<String, String>,
+        waits: Option<String>,
+    ) {
+        refusals.values_mut().skip(REASONS_MAX).for_each(|reason| "see its log".clone_into(reason));
+        let report = Some((
+            received.connection,
+            Report { revision: received.set.revision, refusals, waits },
+        ));
+        if *self.report.borrow() != report {
+            self.report.send_replace(report);
+        }
+    }
+
+    /// The staged resource that has `file`.
+    fn owner(&self, file: &Path) -> Option<(String, Arc<Version>)> {
+        let path = file.strip_prefix(&self.settings.folder).ok()?.to_str()?;
+        let state = self.state();
+        let (key, version) =
+            state.staged.as_ref()?.iter().find(|(_, it)| it.files.contains_key(path))?;
+        Some((key.clone(), Arc::clone(version)))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Feed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Feed({})", self.settings.host)
+    }
+}
+
+pub(crate) fn component_key(name: &str) -> String {
+    feed::key(COMPONENT, name)
+}
+
+/// The components that are left out although the configuration allows them, each with the reason.
+pub(crate) fn left_out(components: &Components) -> impl Iterator<Item = Rejection> {
+    let unwanted = components.left_out.iter().filter(|(_, why)| *why != crate::components::DENIED);
+    unwanted.map(|((kind, name), why)| Rejection {
+        key: Some(component_key(name)),
+        reason: format!("{name} ({kind}) is left out: {why}"),
+    })
+}
+
+/// The controller isolates each namespace, which by itself would change the names of actors and locks in external systems. An app that
+/// comes from Dapr must find its data, so there only topics have the namespace, and only if a setting has `{namespace}`.
+fn keep_names_of_dapr(component: &mut Component) {
+    const SETTING: &str = "namespaceScoped";
+    let has_placeholder = |entry: &NamedValue| matches!(&entry.value, ValueSource::Literal(text) if text.contains("{namespace}"));
+    let is_scoped = match component.block() {
+        "state" | "lock" if component.entry("keyPrefix").is_some() => false,
+        "pubsub" if component.metadata.iter().any(has_placeholder) => true,
+        _ => return,
+    };
+    if component.entry(SETTING).is_none() {
+        let value = ValueSource::Literal(is_scoped.to_string());
+        component.metadata.push(NamedValue {
+            name: SETTING.to_owned(),
+            value,
+            origin: component.origin.clone(),
+        });
+    }
+}

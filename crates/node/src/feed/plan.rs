@@ -1,0 +1,152 @@
+//! Which changes a running sidecar tries next.
+//!
+//! Resources in Kubernetes change one by one, so one that is broken must not hold up the others. Changes are first tried together,
+//! since they may need each other, and then alone. Each attempt is a whole reload, so what is in force has always passed all checks
+//! as a whole.
+
+use super::{COMPONENT, DEFAULT, Received, Rejection, Selection, component_key};
+use outrigger_kubernetes::feed::Version;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// Another version of a resource, or its removal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub(crate) key: String,
+    pub(crate) version: Option<Arc<Version>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) in_force: Selection,
+    /// `None` until the controller has been reached.
+    pub(crate) received: Option<Arc<Received>>,
+    /// The keys of all components that have been in force. No default component takes their place.
+    declared: BTreeSet<String>,
+    /// The changes that are to blame for a failure, with the reason.
+    refused: Vec<(Change, String)>,
+    /// The attempts that have failed since anything has changed.
+    failed: Vec<Vec<Change>>,
+}
+
+impl Plan {
+    pub(crate) fn new(in_force: Selection) -> Self {
+        let mut plan = Self { in_force, ..Self::default() };
+        plan.succeed(&[]);
+        plan
+    }
+
+    /// Starts over with `received`, which may be the same as before.
+    pub(crate) fn aim_at(&mut self, received: Option<Arc<Received>>) {
+        self.received = received;
+        self.failed.clear();
+        let wanted = self.wanted().concat();
+        self.refused.retain(|(change, _)| wanted.contains(change));
+    }
+
+    /// The changes to try together next. New ones come first, since an attempt can take seconds to fail.
+    pub(crate) fn next_attempt(&self) -> Option<Vec<Change>> {
+        let wanted = self.wanted();
+        let new = Vec::from_iter(
+            wanted
+                .iter()
+                .filter_map(|all| all.iter().find(|it| self.reason(it).is_none()))
+                .cloned(),
+        );
+        let best = Vec::from_iter(wanted.iter().filter_map(|all| all.first()).cloned());
+        let alone = new.clone().into_iter().chain(wanted.concat()).map(|change| vec![change]);
+        [new, best].into_iter().chain(alone).find(|it| !it.is_empty() && !self.failed.contains(it))
+    }
+
+    /// Whether all that is left to try has been refused before.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.wanted().iter().flatten().all(|it| self.reason(it).is_some())
+    }
+
+    /// What is in force after `changes`.
+    pub(crate) fn selection(&self, changes: &[Change]) -> Selection {
+        let mut selection = self.in_force.clone();
+        for Change { key, version } in changes {
+            match version {
+                Some(version) => selection.insert(key.clone(), Arc::clone(version)),
+                None => selection.remove(key),
+            };
+        }
+        selection
+    }
+
+    pub(crate) fn succeed(&mut self, changes: &[Change]) {
+        self.in_force = self.selection(changes);
+        self.declared
+            .extend(self.in_force.keys().filter(|key| key.starts_with(COMPONENT)).cloned());
+        self.aim_at(self.received.clone());
+    }
+
+    /// Returns the key of the change that is to blame, if that or the reason is news.
+    pub(crate) fn fail(&mut self, changes: &[Change], rejection: &Rejection) -> Option<String> {
+        self.failed.push(changes.to_vec());
+        let blamed = changes
+            .iter()
+            .find(|it| changes.len() == 1 || rejection.key.as_ref() == Some(&it.key))?;
+        // The reason of a change alone stands, so that two reasons do not take turns.
+        if self.reason(blamed).is_some_and(|known| changes.len() > 1 || *known == rejection.reason)
+        {
+            return None;
+        }
+        self.refused.retain(|(change, _)| change != blamed);
+        self.refused.push((blamed.clone(), rejection.reason.clone()));
+        Some(blamed.key.clone())
+    }
+
+    /// Why resources are not as the controller wants them, by key.
+    pub(crate) fn refusals(&self) -> BTreeMap<String, String> {
+        let refusal = |all: &Vec<Change>| {
+            let best = all.first()?;
+            Some((best.key.clone(), self.reason(best)?.clone()))
+        };
+        self.wanted().iter().filter_map(refusal).collect()
+    }
+
+    /// The key of a component whose newest generation is not in `selection`.
+    pub(crate) fn lagging_component(&self, selection: &Selection) -> Option<&String> {
+        let mut components =
+            self.received.as_ref()?.set.offers.iter().filter(|(key, _)| key.starts_with(COMPONENT));
+        let lagging = components.find(|(key, offer)| {
+            offer.item.problem.is_some() || offer.versions.first() != selection.get(*key)
+        });
+        lagging.map(|(key, _)| key)
+    }
+
+    fn reason(&self, change: &Change) -> Option<&String> {
+        self.refused.iter().find(|(it, _)| it == change).map(|(_, reason)| reason)
+    }
+
+    /// For each resource, the changes that would be an improvement, the best first.
+    fn wanted(&self) -> Vec<Vec<Change>> {
+        let Some(received) = &self.received else { return Vec::new() };
+        let offers = &received.set.offers;
+        let mut wanted = Vec::new();
+        for (key, offer) in offers {
+            if matches!(key.split_once('/'), Some((DEFAULT, name)) if self.declared.contains(&component_key(name)))
+            {
+                continue;
+            }
+            let own = self.in_force.get(key);
+            // The last good version can lag behind this sidecar, and going back might undo a restriction.
+            let is_outdated = |it: &Version| {
+                it.generation != offer.item.generation
+                    && own.is_some_and(|own| own.uid == it.uid && own.generation > it.generation)
+            };
+            let better =
+                offer.versions.iter().take_while(|it| Some(*it) != own && !is_outdated(it));
+            wanted.push(Vec::from_iter(
+                better.map(|it| Change { key: key.clone(), version: Some(Arc::clone(it)) }),
+            ));
+        }
+        let removed = self.in_force.keys().filter(|key| !offers.contains_key(*key));
+        wanted.extend(removed.map(|key| vec![Change { key: key.clone(), version: None }]));
+        wanted
+    }
+}

@@ -1,0 +1,226 @@
+//! A node whose sets come from the test. It has no token, so it never connects.
+
+use super::{Feed, component_key};
+use crate::{
+    Node,
+    check::Subject,
+    ports::WhenTaken,
+    settings::{
+        Layers,
+        app::AppSettings,
+        feed::FeedSettings,
+        node::{ComponentsMode, NodeSettings},
+        read_environment,
+    },
+};
+use outrigger_command::Environment;
+use outrigger_kernel::{Deadline, TokioWorld, within};
+use outrigger_kubernetes::feed::{Content, Item, Offer, Report, Set, Version};
+use serde_json::{Value, json};
+use std::{path::Path, sync::Arc, time::Duration};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+const STORE: &str = "state.in-memory";
+
+struct Pod {
+    node: Arc<Node>,
+    feed: Arc<Feed>,
+    revision: u64,
+    defaults: Vec<String>,
+}
+
+impl Pod {
+    fn start(memory: &Path, configurations: &[&str]) -> Self {
+        let environment = Environment::of(&[
+            ("OUTRIGGER__DATA__EPHEMERAL", "true"),
+            ("OUTRIGGER__HTTP__PORT", "0"),
+            ("OUTRIGGER__GRPC__PORT", "0"),
+        ]);
+        let mut layers = Layers::default();
+        read_environment(&mut layers, &environment).unwrap();
+        let feed = FeedSettings {
+            folder: memory.join("resources"),
+            configurations: configurations.iter().map(ToString::to_string).collect(),
+            ..FeedSettings::default()
+        };
+        let mut app = AppSettings::read(&layers, "shop", false).unwrap();
+        app.resources = vec![feed.folder.clone()];
+        app.configuration = feed.configuration_files();
+        app.ports.metrics = None;
+        let mut settings = NodeSettings::read(&layers, &environment, ComponentsMode::Real).unwrap();
+        settings.feed = Some(feed);
+        let node = Node::open(settings, environment, TokioWorld::new(), Arc::new(|_, _| {}));
+        node.check_names(Subject { apps: vec![app.clone()], ..Subject::default() }).unwrap();
+        let own = Arc::clone(&node);
+        let starting = async move {
+            Box::pin(own.add_app(app, WhenTaken::Fail)).await.unwrap();
+            own.watch_resources();
+        };
+        drop(node.world.spawn("start", Box::pin(starting)));
+        Self { feed: Arc::clone(node.feed().unwrap()), node, revision: 0, defaults: Vec::new() }
+    }
+
+    /// Sends a set, and waits for the report on it.
+    async fn send(&mut self, offers: &[&Offer]) -> Report {
+        self.revision += 1;
+        let offers = offers.iter().map(|it| (it.item.key.clone(), (*it).clone())).collect();
+        self.feed
+            .receive(0, Set { revision: self.revision, offers, defaults: self.defaults.clone() });
+        let report = || self.feed.report.borrow().clone().map(|(_, it)| it).unwrap_or_default();
+        self.until(|| report().revision == self.revision).await;
+        report()
+    }
+
+    async fn until(&self, holds: impl Fn() -> bool) {
+        let world = &*self.node.world;
+        let waiting = async {
+            while !holds() {
+                world.sleep(Duration::from_millis(5)).await;
+            }
+        };
+        within(world, Deadline::after(world, PATIENCE), waiting).await.unwrap();
+    }
+
+    fn components(&self) -> Vec<String> {
+        let hosts = self.node.local_hosts();
+        hosts
+            .iter()
+            .flat_map(|it| it.components.load().registered.clone())
+            .map(|it| it.name)
+            .collect()
+    }
+
+    fn generation(&self, name: &str) -> i64 {
+        super::folder::read_copy(&self.feed.settings.folder).unwrap()[&component_key(name)]
+            .generation
+    }
+}
+
+/// A resource with these generations and their specs.
+fn offer(kind: &str, name: &str, specs: &[(i64, &Value)]) -> Offer {
+    let version = |(generation, spec): &(i64, &Value)| {
+        let mut document = json!({ "apiVersion": "dapr.io/v1alpha1", "kind": kind, "metadata": { "name": name }, "spec": spec });
+        let mut file = format!(".configurations/{name}");
+        if kind == "Component" {
+            document["auth"] = json!({ "secretStore": "kubernetes" });
+            file = format!("{name}.yaml");
+        }
+        let files = [(file, Content(document.to_string().into_bytes()))].into();
+        Arc::new(Version { generation: *generation, files, ..Version::default() })
+    };
+    let generation = specs.first().map_or(1, |(generation, _)| *generation);
+    let item = Item { key: format!("{kind}/{name}"), generation, ..Item::default() };
+    Offer { item, versions: specs.iter().map(version).collect() }
+}
+
+fn component(name: &str, specs: &[(i64, &Value)]) -> Offer {
+    offer("Component", name, specs)
+}
+
+fn store(is_for_actors: &str) -> Value {
+    json!({ "type": STORE, "metadata": [{ "name": "actorStateStore", "value": is_for_actors }] })
+}
+
+fn refused(report: &Report) -> Vec<&str> {
+    report.refusals.keys().map(String::as_str).collect()
+}
+
+#[tokio::test]
+async fn a_broken_change_holds_up_no_other_and_leaves_the_last_version_running() {
+    let good = store("false");
+    for broken in [store("perhaps"), json!({ "type": "state.in-memoryy" })] {
+        let memory = tempfile::tempdir().unwrap();
+        let mut pod = Pod::start(memory.path(), &[]);
+        pod.send(&[&component("a", &[(1, &good)]), &component("b", &[(1, &good)])]).await;
+        let changed =
+            [&component("a", &[(2, &broken), (1, &good)]), &component("c", &[(1, &good)])];
+        assert_eq!(refused(&pod.send(&changed).await), ["Component/a"]);
+        assert_eq!(pod.components(), ["a", "c"]);
+
+        let other = tempfile::tempdir().unwrap();
+        std::fs::copy(memory.path().join("resources.json"), other.path().join("resources.json"))
+            .unwrap();
+        let restarted = Pod::start(other.path(), &[]);
+        restarted.until(|| restarted.components() == ["a", "c"]).await;
+
+        let empty = tempfile::tempdir().unwrap();
+        let mut new = Pod::start(empty.path(), &[]);
+        assert_eq!(refused(&new.send(&changed).await), ["Component/a"]);
+        assert_eq!(new.generation("a"), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_sidecar_never_goes_back_to_an_older_last_good_version() {
+    let memory = tempfile::tempdir().unwrap();
+    let mut pod = Pod::start(memory.path(), &[]);
+    pod.send(&[&component("a", &[(2, &store("true"))])]).await;
+    pod.send(&[&component("a", &[(3, &store("perhaps")), (1, &store("false"))])]).await;
+    assert_eq!(pod.generation("a"), 2);
+}
+
+#[tokio::test]
+async fn a_pod_never_runs_without_its_configuration() {
+    let memory = tempfile::tempdir().unwrap();
+    let mut pod = Pod::start(memory.path(), &["strict"]);
+    pod.defaults = vec!["secretstore".to_owned()];
+    assert!(pod.send(&[]).await.waits.unwrap().contains("strict"));
+    assert!(pod.send(&[&offer("Configuration", "strict", &[])]).await.waits.is_some());
+    // The store is one of another app, which this sidecar does not get.
+    let scopes = json!([{ "storeName": "vault", "defaultAccess": "deny" }]);
+    let denial =
+        json!({ "accessControl": { "defaultAction": "deny" }, "secrets": { "scopes": scopes } });
+    assert_eq!(pod.send(&[&offer("Configuration", "strict", &[(1, &denial)])]).await.waits, None);
+    assert_eq!(
+        refused(&pod.send(&[&component("a", &[(1, &store("false"))])]).await),
+        ["Configuration/strict"]
+    );
+    assert!(pod.node.local_hosts()[0].configuration.load().access_control.default_action.is_some());
+    assert_eq!(pod.components(), ["a", "secretstore"]);
+}
+
+#[tokio::test]
+async fn a_secret_is_neither_empty_nor_reported() {
+    let spec = json!({ "type": STORE, "metadata": [{ "name": "keyPrefix", "secretKeyRef": { "name": "s", "key": "k" } }] });
+    let without = component("a", &[(1, &spec)]);
+    let with = |value: &str| {
+        let mut offer = without.clone();
+        let values = [("k".to_owned(), Content(value.into()))].into();
+        Arc::make_mut(&mut offer.versions[0]).secrets.insert("s".to_owned(), values);
+        offer
+    };
+    let memory = tempfile::tempdir().unwrap();
+    let mut pod = Pod::start(memory.path(), &[]);
+    assert!(pod.send(&[&without]).await.waits.unwrap().contains("OUTR-0125"));
+    assert_eq!(pod.send(&[&with("fine")]).await.waits, None);
+    let report = pod.send(&[&with("hunter2||")]).await;
+    assert!(!report.refusals["Component/a"].contains("hunter2"), "{report:?}");
+    assert_eq!(pod.components(), ["a"]);
+}
+
+#[tokio::test]
+async fn no_default_store_stands_in_for_a_declared_one() {
+    let memory = tempfile::tempdir().unwrap();
+    let mut pod = Pod::start(memory.path(), &[]);
+    let unread = component("statestore", &[]);
+    let declared = component("statestore", &[(1, &store("false"))]);
+    for (offer, has_store) in
+        [(None, true), (Some(&unread), false), (Some(&declared), true), (None, false)]
+    {
+        pod.defaults = Vec::from_iter(offer.is_none().then(|| "statestore".to_owned()));
+        pod.send(offer.as_slice()).await;
+        assert_eq!(!pod.components().is_empty(), has_store, "{offer:?}");
+    }
+}
+
+#[tokio::test]
+async fn actors_do_not_fall_to_another_store_while_their_new_one_is_broken() {
+    let memory = tempfile::tempdir().unwrap();
+    let mut pod = Pod::start(memory.path(), &[]);
+    pod.defaults = vec!["statestore".to_owned()];
+    pod.send(&[&component("old", &[(1, &store("true"))])]).await;
+    pod.send(&[&component("new", &[(1, &store("ture"))])]).await;
+    assert_eq!(pod.components(), ["old", "statestore"]);
+    pod.send(&[&component("new", &[(2, &store("true"))])]).await;
+    pod.until(|| pod.components() == ["new", "statestore"]).await;
+}
