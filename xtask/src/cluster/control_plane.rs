@@ -36,7 +36,10 @@ pub(super) fn boot() -> Result<()> {
     ))?;
     start_api_server()?;
     // With an election, they would end whenever the API server is stopped or starved.
-    let alone = "--kubeconfig=kubeconfig --leader-elect=false --secure-port=0";
+    let alone = format!(
+        "--kubeconfig={} --leader-elect=false --secure-port=0",
+        home::kubeconfig().display()
+    );
     start_server(&format!("kube-scheduler {alone}"))?;
     start_server(&format!(
         "kube-controller-manager {alone} --root-ca-file=root.crt
@@ -76,8 +79,11 @@ fn create_credentials() -> Result<()> {
     certify("root", "-subj /CN=test-cluster")?;
     certify("server", &format!("{leaf} -subj /CN=api-server -addext subjectAltName={names}"))?;
     certify("admin", &format!("{leaf} -subj /O=system:masters/CN=admin"))?;
-    run("openssl genpkey -algorithm RSA -out tokens.key")?;
+    run("openssl genpkey -algorithm RSA -out tokens.key")
+}
 
+/// Writes the administrator's kubeconfig. It only names the files that the control plane will create.
+pub(super) fn write_kubeconfig() -> Result<()> {
     let file = |name: &str| home::state().join(name);
     let server = format!("https://{ADDRESS}:6443");
     let cluster = json!({ "server": server, "certificate-authority": file("root.crt") });

@@ -34,8 +34,9 @@ pub(super) fn state() -> PathBuf {
     path("state")
 }
 
+/// The cluster must not be able to write it: the real root uses it too, and a kubeconfig can name a program to run.
 pub(super) fn kubeconfig() -> PathBuf {
-    state().join("kubeconfig")
+    path("kubeconfig")
 }
 
 /// Removes what an earlier cluster has left, and puts the `installed` programs in place.

@@ -79,6 +79,7 @@ pub(crate) fn up() -> Result<()> {
 }
 
 fn start() -> Result<()> {
+    control_plane::write_kubeconfig()?;
     confinement::create()?;
     for node in Node::ALL {
         confinement::run_inside(&["start", &node.name()])?;
