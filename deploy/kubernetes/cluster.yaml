@@ -31,13 +31,14 @@ kind: StatefulSet
 metadata:
   name: outrigger
   labels: {app.kubernetes.io/name: outrigger, app.kubernetes.io/instance: "outrigger"}
+  annotations:
+    outrigger.dev/pod-checksum: "2e0c0b79db933e76fddcc0c8a6f2e73a8be9ca497e8d14d8cdf7b760750c9547"
 spec:
   serviceName: outrigger
   replicas: 3
   # The first node founds the cluster only once all others answer.
   podManagementPolicy: Parallel
-  # Sidecars of an earlier release find a restarted node only through DNS. Two of these waits outlast a cache of 30 seconds.
-  minReadySeconds: 15
+  minReadySeconds: 10
   selector:
     matchLabels: {app.kubernetes.io/name: outrigger, app.kubernetes.io/instance: "outrigger"}
   template:
@@ -119,6 +120,9 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 1
             failureThreshold: 3
+            # Sidecars of an earlier release find a restarted node only through DNS. Two of these waits outlast a cache of 30 seconds.
+            # minReadySeconds is not enough: evictions ignore it, and so do some versions of Kubernetes for Parallel pods.
+            initialDelaySeconds: 15
           resources:
             requests:
               cpu: 250m

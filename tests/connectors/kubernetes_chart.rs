@@ -81,10 +81,44 @@ fn upgrades_add_no_controller_unasked_and_a_cluster_gets_only_one() -> Result<()
         .to_string();
     ensure!(refusal.contains("the release one in the namespace shop"), "{refusal}");
 
-    as_admin(format!("upgrade one {CHART} --set=controller.enabled=false"))?;
+    let removal = format!("upgrade one {CHART} --set=controller.enabled=false");
+    let refusal = as_admin(removal.clone()).unwrap_err().to_string();
+    ensure!(refusal.contains("confirmRevision=5"), "{refusal}");
+    as_admin(format!("{removal},confirmRevision=5"))?;
     let store = cluster.get("/apis/apps/v1/namespaces/shop/statefulsets/one")?;
     assert_eq!(store["spec"]["template"]["spec"]["serviceAccountName"], "default");
+
+    let notes = helm(&cluster, "default", &format!("install five {CHART}"))?;
+    ensure!(notes.contains("in a namespace without apps"), "{notes}");
     Ok(())
+}
+
+#[test]
+fn an_upgrade_restarts_no_node_that_the_majority_needs() -> Result<()> {
+    const STORE: &str = "/apis/apps/v1/namespaces/default/statefulsets/core/status";
+    let cluster = Kubernetes::start()?;
+    let upgrade = |values: &str| {
+        helm(
+            &cluster,
+            "default",
+            &format!("upgrade --install core {CHART} --reuse-values --set={values}"),
+        )
+    };
+    let set_ready = |nodes: u32| {
+        let mut store = cluster.get(STORE)?;
+        store["status"] = json!({ "replicas": 3, "readyReplicas": nodes });
+        cluster.replace(STORE, &store)
+    };
+    upgrade("image=first")?;
+    set_ready(2)?;
+    upgrade("apps.orders.image=orders")?;
+    let refusal = upgrade("image=second").unwrap_err().to_string();
+    ensure!(refusal.contains("only 2 of the store's 3 nodes"), "{refusal}");
+    upgrade("image=second,confirmRevision=3")?;
+    ensure!(upgrade("image=third").is_err(), "the confirmation was reused");
+    // A store that is down already may need the upgrade as its repair.
+    set_ready(1)?;
+    upgrade("image=third").map(drop)
 }
 
 #[test]

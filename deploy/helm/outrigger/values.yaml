@@ -39,6 +39,9 @@ podAnnotations: {}
 # An existing service account, such as one with a cloud identity for backups.
 serviceAccountName: ""
 
+# Lets one upgrade go ahead that the chart has refused as risky. The refusal gives the number.
+confirmRevision: 0
+
 # Scheduled backups of the store.
 backups:
   # s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the name of a folder on the claim. Empty: no backups.
@@ -56,8 +59,8 @@ backups:
 
 # It injects sidecars, and serves Components and other resources to them. One release in a Kubernetes cluster can have it.
 controller:
-  # true, false or auto. With auto, `helm install` adds the controller unless another release has it, `helm upgrade` keeps what
-  # the release has, and `helm template` and Argo CD leave the controller out.
+  # true, false or auto. With auto, `helm install` adds the controller unless another release has it or the namespace is `default`.
+  # `helm upgrade` keeps what the release has, and `helm template` and Argo CD leave the controller out.
   enabled: auto
   replicas: 2
   logLevel: info

@@ -82,6 +82,14 @@ impl Kubernetes {
         self.request("POST", path, object).map(drop)
     }
 
+    /// Replaces the object at `path`, as the admin.
+    ///
+    /// # Errors
+    /// When the server refuses it.
+    pub fn replace(&self, path: &str, object: &Value) -> Result<()> {
+        self.request("PUT", path, object).map(drop)
+    }
+
     /// Makes a secret of text values.
     ///
     /// # Errors

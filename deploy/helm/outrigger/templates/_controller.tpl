@@ -28,6 +28,8 @@ no cluster, and cannot tell an upgrade from an installation. It leaves the contr
   {{- $installed := lookup "v1" "Service" .Release.Namespace .Release.Name }}
   {{- if $installed }}
     {{- dig "metadata" "annotations" "outrigger.dev/has-controller" "" $installed }}
+  {{- else if eq .Release.Namespace "default" }}
+    {{- /* Apps there can often read Secrets, and the cluster's secret would open every namespace to them. */}}
   {{- else if not (include "outrigger.controller.other (without cluster-wide rights, set controller.enabled=false)" .) }}
     {{- if lookup "v1" "Namespace" "" "kube-system" }}true{{ end }}
   {{- end }}

@@ -86,6 +86,8 @@ rules:
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}], verbs: [update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, update]}
+  # Copies of the last good certificates and files of gateways.
+  - {apiGroups: [""], resources: [secrets], verbs: [patch, delete]}
   # The other replicas.
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
 ---

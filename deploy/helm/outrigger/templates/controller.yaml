@@ -66,6 +66,10 @@ spec:
             - name: OUTRIGGER_STORE
               value: {{ include "outrigger.store" . }}
             - {name: OUTRIGGER_SIDECAR_IMAGE, value: {{ include "outrigger.image" . }}}
+            {{- with .Values.imagePullSecrets }}
+            - name: OUTRIGGER_SIDECAR_PULL_SECRETS
+              value: "{{ range $index, $secret := . }}{{ if $index }},{{ end }}{{ $secret.name }}{{ end }}"
+            {{- end }}
             {{- with $values.sidecarResources }}
             - {name: OUTRIGGER_SIDECAR_RESOURCES, value: {{ toJson . | quote }}}
             {{- end }}
