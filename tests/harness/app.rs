@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use std::{
     io::{BufRead, BufReader, Read, Write},
-    net::{TcpListener, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -112,7 +112,19 @@ impl App {
         port: u16,
         handler: impl Fn(&Incoming) -> Reply + Send + Sync + 'static,
     ) -> Result<Self> {
-        let listener = TcpListener::bind(("127.0.0.1", port))
+        Self::start_at((Ipv4Addr::LOCALHOST, port).into(), handler)
+    }
+
+    /// Starts an app on any address, as in a pod.
+    ///
+    /// # Errors
+    /// When the address cannot be bound.
+    pub fn start_at(
+        address: SocketAddr,
+        handler: impl Fn(&Incoming) -> Reply + Send + Sync + 'static,
+    ) -> Result<Self> {
+        let port = address.port();
+        let listener = TcpListener::bind(address)
             .with_context(|| format!("the test's app cannot listen on {port}"))?;
         let (seen, ended) = (Arc::default(), Arc::new(AtomicBool::new(false)));
         let app = Self { port, seen: Arc::clone(&seen), ended: Arc::clone(&ended) };

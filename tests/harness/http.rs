@@ -7,11 +7,12 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
-    net::{Shutdown, TcpStream},
+    net::{Shutdown, SocketAddr, TcpStream},
     time::Duration,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +56,7 @@ impl Response {
 #[derive(Debug)]
 pub struct Connection {
     stream: BufReader<TcpStream>,
+    host: String,
 }
 
 impl Connection {
@@ -65,10 +67,30 @@ impl Connection {
     pub fn open(port: u16) -> Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port))
             .with_context(|| format!("no process listens on port {port}"))?;
+        Self::over(stream, "127.0.0.1".to_owned())
+    }
+
+    /// Connects to a pod or a Service of the test cluster.
+    ///
+    /// # Errors
+    /// When no process listens there.
+    pub fn open_at(address: SocketAddr) -> Result<Self> {
+        let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)
+            .with_context(|| format!("no process listens on {address}"))?;
+        Self::over(stream, address.ip().to_string())
+    }
+
+    fn over(stream: TcpStream, host: String) -> Result<Self> {
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream: BufReader::new(stream) })
+        Ok(Self { stream: BufReader::new(stream), host })
+    }
+
+    /// Names `host` in its requests.
+    #[must_use]
+    pub fn with_host(self, host: &str) -> Self {
+        Self { host: host.to_owned(), ..self }
     }
 
     /// Gives up on a response after `timeout`.
@@ -91,7 +113,7 @@ impl Connection {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> Result<Response> {
-        let mut head = format!("{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n");
+        let mut head = format!("{method} {path} HTTP/1.1\r\nhost: {}\r\n", self.host);
         let given = |name: &str| headers.iter().any(|(n, _)| n.eq_ignore_ascii_case(name));
         if !given("content-length") && !given("transfer-encoding") {
             head.push_str(&format!("content-length: {}\r\n", body.len()));

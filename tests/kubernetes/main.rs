@@ -1,0 +1,13 @@
+//! The chart, the controller and the store on real pods: `cargo xtask test --long kubernetes`.
+#![cfg(test)]
+
+mod chart;
+mod controller;
+mod gateways;
+mod harness;
+mod identity;
+mod injection;
+mod load;
+mod moving;
+mod resources;
+mod store;
