@@ -3,6 +3,7 @@
 mod credentials;
 mod draining;
 mod faults;
+mod orchestrated;
 mod relay;
 mod restarts;
 

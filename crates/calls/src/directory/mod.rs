@@ -18,7 +18,7 @@ mod runtimes;
 mod table;
 mod target;
 
-pub use border::{Border, CallGrant, ProvenNamespace};
+pub use border::{Border, CallGrant, PODS_SUFFIX, ProvenNamespace, app_namespace};
 pub use cells::Cells;
 pub(crate) use channel::OwedFilter;
 pub use channel::{
@@ -61,6 +61,8 @@ pub struct Directory {
     lookup: ArcSwapOption<Lookup>,
     /// Whether other processes are expected, and their instances have not been set yet.
     lacks_peers: AtomicBool,
+    /// Whether an id without a namespace finds only apps of the caller's namespace.
+    has_strict_ids: AtomicBool,
     /// Whether the process is starting, so that further apps are about to be known.
     is_starting: tokio::sync::watch::Sender<bool>,
     /// Why other processes refuse this one, while they do.
@@ -180,6 +182,11 @@ impl Directory {
     /// Says that an unknown app may be one of another process, until [`Directory::set_peer_instances`] is called.
     pub fn expect_peer_instances(&self) {
         self.lacks_peers.store(true, Ordering::Relaxed);
+    }
+
+    /// With `true`, an id without a namespace finds only apps of the caller's namespace.
+    pub fn set_strict_ids(&self, is_strict: bool) {
+        self.has_strict_ids.store(is_strict, Ordering::Relaxed);
     }
 
     /// Says whether the process is starting, so that further apps are about to be known.

@@ -41,7 +41,7 @@ impl Directory {
     /// Like [`Directory::resolve`], but also looks the app up on other hosts with the resolver of
     /// [`Directory::set_lookup`]. The first call waits for the first lookup, until `deadline`, unless the app also has
     /// an instance on this machine. As a last resort, an id without a namespace matches an app of this machine in any
-    /// namespace on this side of the [border](super::Border).
+    /// namespace on this side of the [border](super::Border), unless ids are [strict](Directory::set_strict_ids).
     ///
     /// # Errors
     /// As `resolve`, and [`CallError::Unresolved`] or [`CallError::NoRouteToPeer`] when the lookup fails.
@@ -61,8 +61,9 @@ impl Directory {
         );
         // An address with a dot names its namespace and matches nothing here, since no app id has a dot.
         let is_near = |other: &str| !self.is_across_border(namespace, AppName::new(other, address));
+        let looks_elsewhere = is_unknown && !self.has_strict_ids.load(Relaxed);
         let elsewhere =
-            is_unknown.then(|| self.table.load().of_any_namespace(address, is_near).cloned());
+            looks_elsewhere.then(|| self.table.load().of_any_namespace(address, is_near).cloned());
         match (elsewhere.flatten(), found) {
             (Some(app), _) => Ok(Target::App(app)),
             (_, Err(CallError::NotFound { app, namespace })) if self.lacks_peers.load(Relaxed) => {

@@ -1,6 +1,7 @@
 //! The file `cluster.json`, which marks a data folder as a cluster node and has all that is needed to start or contact
 //! it.
 
+use super::locations::LOCATIONS;
 use crate::settings::cluster::{ClusterSettings, PORT, Secret, host_and_port};
 use outrigger_engine_raft::tls;
 use outrigger_identity::SealKey;
@@ -138,8 +139,11 @@ impl ClusterFile {
     }
 }
 
-/// The addresses of `host:port`; while the name server is away, the last known ones.
+/// The addresses of the node `host:port`: where it is known to answer, or else what the name server says or has said last.
 pub async fn resolve(address: &str, world: &dyn World) -> io::Result<Vec<SocketAddr>> {
+    if let Some(location) = LOCATIONS.of(address) {
+        return Ok(vec![location]);
+    }
     let (host, port) = host_and_port(address);
     outrigger_calls::resolve(&host, port, world).await
 }

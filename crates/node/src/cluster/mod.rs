@@ -7,6 +7,8 @@
 
 mod file;
 mod finding;
+mod greetings;
+pub(crate) mod locations;
 mod port;
 
 pub(crate) use file::own_ip;
@@ -65,6 +67,7 @@ pub(super) async fn open(
     let has_data = !rows.map_err(io::Error::other)?.entries.is_empty();
     let port = ClusterPort::open(&file, settings.listen, has_data, Arc::clone(world)).await?;
     let closes_port = port.stop.clone().drop_guard();
+    greetings::start(&port, &file, settings.listen, world)?;
     let client = file.client(Arc::clone(world))?;
     let others = Box::new(StoreHosts::cluster(Vec::new(), &file.credentials(), Arc::clone(world))?);
     let has_list = !settings.join.is_empty() && !settings.has_token;
@@ -78,24 +81,16 @@ pub(super) async fn open(
         }
         enter(cluster, (folder, &mut file), &mut replica, &**world)?;
     }
-    let mut options = Options { seeds: file.others(), ..Options::at(file.address.clone()) };
-    options.election_timeout =
-        file.election_timeout_ms.map_or(options.election_timeout, Duration::from_millis);
     let id = replica.id;
-    let node = Cluster::open(
-        replica,
-        options,
-        Arc::new(client.clone()),
-        Blocking::on_threads(),
-        Arc::clone(world),
-    )
-    .await?;
+    let node = start_engine(replica, &file, client.clone(), world).await?;
+    node.want_voters(settings.voters.unwrap_or_default());
     drop(port.node.set(Arc::clone(&node)));
     let revocations = Revocations::new(crate::space_of(Arc::clone(&node) as _, Arc::clone(world)));
     let prepared = async {
         file.cluster = Some(node.node_status().cluster);
         let saved = file.write_settings(folder)?;
         wait_for_data(&node, (&client, &file.others()), until, &**world).await?;
+        port.admit_pods(settings, &file, &node)?;
         revocations.refresh().await.map(|()| saved).map_err(io::Error::other)
     };
     let saved = match prepared.await {
@@ -128,6 +123,19 @@ pub(super) async fn open(
         keep_saved(folder.to_owned(), (saved, file), Arc::clone(&node), Arc::clone(world)),
     );
     Ok((held, engine))
+}
+
+async fn start_engine(
+    replica: Replica,
+    file: &ClusterFile,
+    client: tls::Client,
+    world: &Arc<dyn World>,
+) -> io::Result<Arc<Cluster>> {
+    let mut options = Options { seeds: file.others(), ..Options::at(file.address.clone()) };
+    options.election_timeout =
+        file.election_timeout_ms.map_or(options.election_timeout, Duration::from_millis);
+    Cluster::open(replica, options, Arc::new(client), Blocking::on_threads(), Arc::clone(world))
+        .await
 }
 
 fn as_engine(node: &Arc<Cluster>, closes_port: DropGuard) -> Opened {

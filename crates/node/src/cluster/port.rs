@@ -1,8 +1,13 @@
-//! The port of a node. Inside TLS it serves two protocols: Raft for holders of the cluster's secret, and HTTP/2 for runtimes that
+//! The port of a node. Inside TLS it serves Raft and [greetings] for holders of the cluster's secret, and HTTP/2 for runtimes that
 //! reach the processes of this data folder. Those may have a host's token instead, and are cut off when it is revoked or expires.
+//! A client without a certificate can only ask for that of a [pod](crate::pod_identity).
 
-use super::ClusterFile;
-use crate::{peers::StoreServer, settings::cluster::host_and_port};
+use super::{ClusterFile, greetings};
+use crate::{
+    peers::StoreServer,
+    pod_identity::Admission,
+    settings::cluster::{ClusterSettings, host_and_port},
+};
 use futures_util::FutureExt;
 use http::{Request, Response};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
@@ -12,6 +17,7 @@ use outrigger_engine_raft::{Cluster, answer_with_clock, answer_without_cluster, 
 use outrigger_identity::{HostCredential, Revocations};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_server::{HOST_PING, REFUSAL_CONNECTION_MAX, refuse_host};
+use rustls::{ServerConfig, server::Acceptor};
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     convert::Infallible,
@@ -25,7 +31,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of concurrent TLS handshakes.
@@ -43,7 +49,9 @@ pub(super) struct ClusterPort {
     pub(super) stop: CancellationToken,
     /// Whether the folder had data when the port was opened.
     has_data: bool,
-    acceptor: TlsAcceptor,
+    tls: Arc<ServerConfig>,
+    /// Set once the node has the data, if it admits pods.
+    admission: OnceLock<Admission>,
     world: Arc<dyn World>,
 }
 
@@ -60,11 +68,32 @@ impl ClusterPort {
         })?;
         let (_, mut config) = file.credentials().for_nodes()?;
         config.alpn_protocols.push(b"h2".to_vec());
-        let (acceptor, stop) = (Arc::new(config).into(), CancellationToken::new());
-        let (node, store) = (OnceLock::new(), OnceLock::new());
-        let port = Arc::new(Self { node, store, stop, has_data, acceptor, world });
+        config.alpn_protocols.push(greetings::PROTOCOL.to_vec());
+        let port = Arc::new(Self {
+            node: OnceLock::new(),
+            store: OnceLock::new(),
+            stop: CancellationToken::new(),
+            has_data,
+            tls: Arc::new(config),
+            admission: OnceLock::new(),
+            world,
+        });
         port.spawn("cluster port", Arc::clone(&port).accept(listener));
         Ok(port)
+    }
+
+    /// Begins to give certificates to pods, if `settings` ask for that.
+    pub(super) fn admit_pods(
+        &self,
+        settings: &ClusterSettings,
+        file: &ClusterFile,
+        node: &Arc<Cluster>,
+    ) -> io::Result<()> {
+        if let Some(settings) = settings.admission.clone() {
+            let store = crate::space_of(Arc::clone(node) as _, Arc::clone(&self.world));
+            drop(self.admission.set(Admission::new(settings, file, store)?));
+        }
+        Ok(())
     }
 
     /// Runs `work` until the port is closed.
@@ -102,14 +131,26 @@ impl ClusterPort {
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE))?;
         let until = Deadline::after(&*self.world, tls::HANDSHAKE_TIMEOUT);
-        let stream = within(&*self.world, until, self.acceptor.accept(stream))
+        let hello = Box::pin(LazyConfigAcceptor::new(Acceptor::default(), stream));
+        let hello = within(&*self.world, until, hello).await.map_err(io::Error::other)??;
+        let is_enrolment =
+            hello.client_hello().alpn().is_some_and(|all| all.eq([tls::enrolment::PROTOCOL]));
+        if is_enrolment && let Some(admission) = self.admission.get() {
+            return Box::pin(admission.serve(hello, permit)).await;
+        }
+        let stream = within(&*self.world, until, hello.into_stream(Arc::clone(&self.tls)))
             .await
             .map_err(io::Error::other)??;
         drop(permit);
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        if stream.get_ref().1.alpn_protocol() == Some(tls::PROTOCOL) {
+        let is_greeting = stream.get_ref().1.alpn_protocol() == Some(greetings::PROTOCOL);
+        if is_greeting || stream.get_ref().1.alpn_protocol() == Some(tls::PROTOCOL) {
             if !tls::is_node(chain) {
                 return Err(io::ErrorKind::PermissionDenied.into());
+            }
+            if is_greeting {
+                let respond = |request: Vec<u8>| ready(greetings::respond(&request, &*self.world));
+                return Box::pin(tls::serve(stream, respond)).await;
             }
             return tls::serve(stream, |request| self.handle_raft(request)).await;
         }
@@ -181,6 +222,7 @@ async fn bind(address: &str, listen: Option<IpAddr>) -> io::Result<TcpListener> 
 mod tests {
     use super::{ClusterFile, ClusterPort, tls};
     use crate::settings::cluster::Secret;
+    use outrigger_engine_raft::Transport;
     use outrigger_kernel::{TokioWorld, Wall, World};
     use std::{net::TcpListener, sync::Arc};
 
@@ -202,6 +244,9 @@ mod tests {
             [(file.credentials(), true), (tls::Credentials::Host(key), false)]
         {
             let (mut config, _) = credentials.for_nodes().unwrap();
+            config.alpn_protocols = vec![super::greetings::PROTOCOL.to_vec()];
+            let client = tls::Client::new(config.clone(), Arc::clone(&world) as _);
+            assert_eq!(client.call(&address, b"null".to_vec()).await.is_ok(), is_node);
             config.alpn_protocols = vec![tls::PROTOCOL.to_vec()];
             let client = tls::Client::new(config, Arc::clone(&world) as _);
             assert_eq!(outrigger_engine_raft::status(&client, &address).await.is_ok(), is_node);

@@ -143,6 +143,11 @@ impl Engines {
         let peers = peers.map(|folder| {
             PeerProcesses::new(folder, &home, settings.heartbeat_settings, world.clone())
         });
+        if let (Some(peers), DataLocation::Host(_)) = (&peers, &location)
+            && settings.direct_port != 0
+        {
+            peers.hold_direct_port(settings.direct_port);
+        }
         let (durable, limits) = (OnceLock::new(), OnceLock::new());
         Self {
             home,

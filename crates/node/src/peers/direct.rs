@@ -11,15 +11,18 @@ use crate::settings::cluster::host_and_port;
 use futures_util::FutureExt;
 use outrigger_calls::{ClientTls, DirectRoute, PeerAddress, Relay};
 use outrigger_coordination::RegisteredProcess;
-use outrigger_identity::Revocations;
+use outrigger_identity::{HostCredential, Revocations};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::Space;
+use outrigger_namespaces::process_name;
 use outrigger_server::{DirectCallers, Listener, serve_direct};
+use socket2::Socket;
 use std::{
     collections::HashMap,
+    future::ready,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    sync::Arc,
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 use tokio::net::TcpListener;
@@ -43,6 +46,7 @@ pub(super) struct DirectTls {
 pub(super) struct DirectCalls {
     /// `None` until the port is needed; then its number, if it could be opened.
     port: Option<io::Result<u16>>,
+    held_port: Option<Socket>,
     /// By process: its address, and the route there, which is probed until it is removed.
     routes: HashMap<String, (String, Arc<DirectRoute>, DropGuard)>,
     /// The hosts that are no longer admitted, neither as callers nor as callees.
@@ -58,6 +62,7 @@ impl DirectCalls {
     pub(super) fn new(peers: &super::PeerProcesses, space: Space) -> Self {
         Self {
             port: None,
+            held_port: peers.held_port.lock().unwrap_or_else(PoisonError::into_inner).take(),
             routes: HashMap::new(),
             revocations: Revocations::new(space),
             is_following: false,
@@ -77,6 +82,7 @@ impl DirectCalls {
             return;
         };
         if self.port.is_none() {
+            drop(self.held_port.take());
             let bound = bind(listen, &host, node.settings.direct_port).await;
             let serve = |listener: TcpListener| {
                 let port = listener.local_addr()?.port();
@@ -149,8 +155,16 @@ impl DirectCalls {
     ) -> (String, Arc<DirectRoute>, DropGuard) {
         let (revocations, own) =
             (Arc::clone(&self.revocations), store.direct.callers.workload.clone());
+        let callee = process.to_owned();
         let tls = store.direct.client.until(move |chain| {
-            revocations.refused(chain, own.as_ref()).map(|refused| refused.to_string())
+            // On Kubernetes, the address of a pod that is gone passes to a pod of any namespace.
+            let host = chain.first().and_then(|leaf| HostCredential::of(leaf));
+            if let Some(bound) = host.as_ref().and_then(HostCredential::namespace)
+                && !process_name::is_of(&callee, bound)
+            {
+                return ready(format!("a host of the namespace {bound} has that address")).boxed();
+            }
+            revocations.refused(chain, own.as_ref()).map(|refused| refused.to_string()).boxed()
         });
         let (host, port) = host_and_port(address);
         let route = DirectRoute::new(PeerAddress { host, port }, tls, Arc::clone(&self.world));

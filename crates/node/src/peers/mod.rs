@@ -52,8 +52,10 @@ use outrigger_server::{
     serve_peers,
 };
 use remote::RemoteStore;
+use socket2::Socket;
 use sockets::{Open, PeerSockets};
 use std::{
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
@@ -81,6 +83,8 @@ pub(crate) struct PeerProcesses {
     sockets: Arc<PeerSockets>,
     /// The sockets: bound when the engine is opened, served once the node exists.
     open: Mutex<Option<Open>>,
+    /// The port for direct calls, until it is served.
+    held_port: Mutex<Option<Socket>>,
     /// Notified when the apps of this process change.
     changed: Arc<Notify>,
     heartbeats: Arc<Heartbeats>,
@@ -114,6 +118,7 @@ impl PeerProcesses {
             data: data.to_owned(),
             sockets,
             open: Mutex::default(),
+            held_port: Mutex::default(),
             changed: Arc::default(),
             drains: Arc::default(),
             store_server: OnceLock::new(),
@@ -136,6 +141,12 @@ impl PeerProcesses {
         *self.open.lock().unwrap_or_else(PoisonError::into_inner) = opened.ok();
     }
 
+    /// Keeps a fixed port for direct calls free. It is opened late, and a connection to the store could take it before.
+    pub(super) fn hold_direct_port(&self, port: u16) {
+        let held = crate::ports::hold(Ipv4Addr::UNSPECIFIED.into(), port);
+        *self.held_port.lock().unwrap_or_else(PoisonError::into_inner) = held.ok();
+    }
+
     /// Joins the data folder of another host. The sockets must be open.
     pub(super) async fn join_host(
         &self,
@@ -144,9 +155,15 @@ impl PeerProcesses {
     ) -> Result<Arc<Shared>, ShareError> {
         let (refused_sockets, world) =
             (Arc::clone(self.heartbeats.refused_sockets()), Arc::clone(&self.world));
-        let store =
-            Box::pin(RemoteStore::open(host, &self.data, &self.sockets, refused_sockets, world))
-                .await;
+        let store = Box::pin(RemoteStore::open(
+            host,
+            self.home.pod.as_ref(),
+            &self.data,
+            &self.sockets,
+            refused_sockets,
+            world,
+        ))
+        .await;
         let store = store.map_err(|error| ShareError::Failed(error.into()))?;
         self.sockets.route_through(Arc::clone(&store));
         Shared::elsewhere(&self.data, Arc::clone(engine_world), move || store.why_absent()).await

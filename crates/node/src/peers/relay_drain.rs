@@ -39,10 +39,11 @@ impl Default for Requests {
 /// Handles the request that `stream` is.
 pub(super) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
     let peers = node.upgrade().and_then(|node| node.engines.peers().cloned());
+    let engine = node.upgrade().and_then(|node| node.engines.shared().cloned());
     Box::pin(async move {
         let Some(peers) = peers else { return };
-        if let Some(store) = peers.sockets.remote() {
-            store.move_to_another_host().await;
+        if let (Some(store), Some(engine)) = (peers.sockets.remote(), engine) {
+            store.move_to_another_host(&engine).await;
         }
         drop(peers.drains.sender.try_send(stream));
     })

@@ -1,6 +1,6 @@
 //! The settings of a cluster's node, and the tokens that admit a new node, or one host without data.
 
-use super::Layers;
+use super::{Layers, pod::AdmissionSettings};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::uri::Authority;
 use outrigger_command::failure::{Exit, Failure};
@@ -53,6 +53,10 @@ pub(crate) struct ClusterSettings {
     /// The credentials in a host's token, which is given in place of the secret.
     pub host: Option<Credentials>,
     pub election_timeout: Option<Duration>,
+    /// Set if the node gives certificates to Kubernetes pods.
+    pub admission: Option<AdmissionSettings>,
+    /// How many voters the cluster is meant to have.
+    pub voters: Option<usize>,
 }
 
 impl ClusterSettings {
@@ -66,7 +70,8 @@ impl ClusterSettings {
         let listen = listen
             .map(|text| super::app::address(layers, "peer.listen-address", text))
             .transpose()?;
-        let mut settings = Self { listen, election_timeout, ..Self::default() };
+        let voters = given("cluster.voters").and_then(|count| count.parse().ok());
+        let mut settings = Self { listen, election_timeout, voters, ..Self::default() };
         if let Some(text) = given("cluster.address") {
             let what =
                 format!("{text:?} is not an address at which other nodes can reach this one");
@@ -84,6 +89,7 @@ impl ClusterSettings {
                 Some(address.ok_or_else(|| wrong("peer.direct-address", &what, help))?);
         }
         settings.read_secrets(layers)?;
+        settings.admission = AdmissionSettings::read(layers);
         if let Some((nodes, secret)) = token_in(layers, "cluster.join", TOKEN_PREFIX, read_token)? {
             (settings.join, settings.has_token) = (nodes, true);
             settings.secret.get_or_insert(secret);

@@ -43,10 +43,10 @@ impl HealthService for GrpcHealth {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let service = request.into_inner().service;
         let states = WatchStream::new(self.0.health.changes());
-        let stream = states.map(move |(ready, outbound)| {
+        let stream = states.map(move |state| {
             Ok(match service.as_str() {
-                "" => serving(ready),
-                DAPR => serving(outbound),
+                "" => serving(state.is_ready()),
+                DAPR => serving(state.is_outbound_ready),
                 _ => HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() },
             })
         });

@@ -108,7 +108,12 @@ mod tests {
         ] {
             let mut choice = Choice::new(&given, Some(folder.path()));
             for (host, &(cluster, can_serve, member)) in given.iter().zip(answers) {
-                let nodes = Nodes { cluster, can_serve, addresses: vec![member.to_owned()] };
+                let nodes = Nodes {
+                    cluster,
+                    can_serve,
+                    addresses: vec![member.to_owned()],
+                    greeting: None,
+                };
                 choice.answers.push((host.clone(), nodes));
             }
             let chosen = choice.finish().ok().flatten();

@@ -23,6 +23,7 @@ mod binding;
 mod certificate;
 mod choice;
 mod hosts;
+mod renewal;
 mod server;
 mod streams;
 mod token;
@@ -38,6 +39,7 @@ use super::{
 };
 use crate::{
     cluster::{ClusterFile, own_ip, resolve},
+    pod_identity::PodIdentity,
     settings::{cluster::host_and_port, node::StoreHost},
 };
 use absence::Absence;
@@ -49,10 +51,11 @@ use http::Method;
 use outrigger_calls::{Body, ClientTls, PeerApp, Timeouts, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
 use outrigger_engine_raft::tls;
-use outrigger_engine_remote::SocketPath;
+use outrigger_engine_remote::{Shared, SocketPath};
 use outrigger_identity::{HostCredential, Identity, STORE, Workload, peer};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_server::DirectCallers;
+use rustls::{ClientConfig, ServerConfig};
 use std::{
     collections::HashMap,
     io,
@@ -80,6 +83,8 @@ const PROCESSES: &str = "processes/";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long startup waits for an unreachable host, before it goes on without the store.
 const START_DELAY: Duration = Duration::from_secs(2);
+/// How long the move from a host that is about to stop may take.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a retry.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Number of long-poll requests that wait on the other host for a connection to this process.
@@ -117,11 +122,17 @@ struct Attachment {
     /// Cancelled when that host is about to stop.
     host_leaves: CancellationToken,
     detached: CancellationToken,
+    /// Ends the connections to its engine.
+    engine_closed: CancellationToken,
 }
 
 /// How the runtimes of a cluster call each other.
 fn cluster_tls(credentials: &tls::Credentials) -> io::Result<DirectTls> {
     let (client, server) = credentials.for_calls()?;
+    direct_tls(client, server)
+}
+
+fn direct_tls(client: ClientConfig, server: ServerConfig) -> io::Result<DirectTls> {
     let client = ClientTls::mutual(client, tls::RUNTIME_NAME).map_err(io::Error::other)?;
     let callers = DirectCallers { tls: Arc::new(server), admits: |_| true, workload: None };
     Ok(DirectTls { client, callers })
@@ -185,6 +196,7 @@ impl RemoteStore {
     /// When no certificate can be obtained, the host is not trusted, or the proxy socket cannot be opened.
     pub(super) async fn open(
         host: &StoreHost,
+        pod: Option<&Arc<PodIdentity>>,
         folder: &Path,
         own: &Arc<PeerSockets>,
         refused_sockets: Arc<RefusedSockets>,
@@ -194,6 +206,10 @@ impl RemoteStore {
         let expiry = token::of_cluster(host);
         let (mut hosts, direct) = if let Some(secret) = &host.secret {
             (StoreHosts::cluster(given, secret, Arc::clone(&world))?, cluster_tls(secret)?)
+        } else if let Some(pod) = pod {
+            let (client, server) = pod.tls.configs()?;
+            let hosts = StoreHosts::cluster_with(given, client.clone(), Arc::clone(&world))?;
+            (hosts, direct_tls(client, server)?)
         } else {
             let workload = certificate::obtain(host, &world).await.map_err(io::Error::other)?;
             host.link_folder();
@@ -205,6 +221,11 @@ impl RemoteStore {
         let place = (hosts, direct, String::new());
         let store = Self::new(place, expiry.clone(), own.proxies(), refused_sockets, world);
         binding::check_own(store.host().as_ref(), own.own())?;
+        if let Some(pod) = pod {
+            let renewing =
+                Arc::clone(&store).keep_renewed(Arc::clone(pod), store.absence.subscribe());
+            store.spawn("certificate of a pod", &store.stop, renewing);
+        }
         let attached = store.attach_at_start(host, own).await?;
         let (engine, stop) = (SocketPath::of_folder(folder).listen()?, &store.stop);
         store.spawn(
@@ -217,6 +238,8 @@ impl RemoteStore {
             stop,
             token::warn_of_expiry(expiry, Arc::clone(&store.world)),
         );
+        let following = Arc::clone(&store);
+        store.spawn("moves of nodes", stop, async move { following.hosts.follow_moves().await });
         store.spawn("engine of another host", stop, Arc::clone(&store).proxy(engine, None));
         renewing
             .into_iter()
@@ -307,6 +330,7 @@ impl RemoteStore {
             outgoing,
             host_leaves: CancellationToken::new(),
             detached: self.stop.child_token(),
+            engine_closed: self.stop.child_token(),
         });
         for _ in 0..ACCEPTING {
             let accepting = Arc::clone(self).accept(attachment.host.clone(), Arc::clone(own));
@@ -357,20 +381,26 @@ impl RemoteStore {
             }
             self.attachment.store(None);
             detached.cancel();
+            if !attachment.host_leaves.is_cancelled() {
+                attachment.engine_closed.cancel();
+            }
         }
     }
 
-    /// Leaves its host, which is about to stop, if another one can serve. Returns when it has attached there, or after a moment.
-    pub(super) async fn move_to_another_host(&self) {
+    /// Leaves its host, which is about to stop, if another one can serve. Returns when it has attached there and the reads
+    /// of `engine` that had begun have ended, or after a moment.
+    pub(super) async fn move_to_another_host(&self, engine: &Shared) {
         let Some(attachment) = self.attachment.load_full() else { return };
         let moving = async {
             if self.hosts.has_better_than(&attachment.host).await {
                 let mut attempts = self.absence.subscribe();
+                let _closes_engine = attachment.engine_closed.clone().drop_guard();
                 attachment.host_leaves.cancel();
                 drop(attempts.changed().await);
+                engine.reconnect(MOVE_TIMEOUT).await;
             }
         };
-        within(&*self.world, Deadline::after(&*self.world, START_DELAY), moving)
+        within(&*self.world, Deadline::after(&*self.world, MOVE_TIMEOUT), moving)
             .await
             .unwrap_or_default();
     }
@@ -432,8 +462,11 @@ impl RemoteStore {
         let out = streams::body_of(out);
         let attachment = self.attachment.load_full().ok_or(io::ErrorKind::NotConnected)?;
         let response = self.hosts.send(&attachment.host, Method::POST, "engine", out).await?;
-        let written =
-            attachment.detached.run_until_cancelled(streams::write(response.into_body(), into, Ok));
+        let written = attachment.engine_closed.run_until_cancelled(streams::write(
+            response.into_body(),
+            into,
+            Ok,
+        ));
         written.await.unwrap_or(Ok(()))
     }
 

@@ -22,7 +22,7 @@ use super::{
     hosts::{Nodes, StoreHosts},
     streams,
 };
-use crate::BLOCKS;
+use crate::{BLOCKS, cluster::locations::LOCATIONS};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Method, Request, Response, StatusCode};
@@ -217,6 +217,7 @@ impl StoreServer {
                     cluster,
                     can_serve: node.can_serve() && !self.leaving.is_cancelled(),
                     addresses,
+                    greeting: LOCATIONS.greeting(),
                 }
             }
             Served::Single(space) => {

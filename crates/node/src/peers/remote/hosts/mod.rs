@@ -1,9 +1,13 @@
 //! Finds the hosts of a remote store: the one with its data folder, the holder of its database, or the nodes of a cluster.
 
 mod locate;
+mod moves;
 
 use super::{BASE, choice::Choice, token::Refusal};
-use crate::settings::cluster::host_and_port;
+use crate::{
+    cluster::locations::{Greeting, LOCATIONS},
+    settings::cluster::host_and_port,
+};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -14,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeSet, HashMap},
     io,
+    net::SocketAddr,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -37,6 +42,9 @@ pub(super) struct Nodes {
     #[serde(rename = "hasLeader")]
     pub(super) can_serve: bool,
     pub(super) addresses: Vec<String>,
+    /// Where the nodes are, if this one knows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) greeting: Option<Greeting>,
 }
 
 /// The client of the hosts of a store.
@@ -57,7 +65,8 @@ struct HostCache {
     /// The id of the cluster that was chosen. Another cluster at the same address has different data.
     cluster: Option<u64>,
     members: Vec<String>,
-    channels: HashMap<String, Arc<AppChannel>>,
+    /// By host: its channel, and the location for which that was made.
+    channels: HashMap<String, (Option<SocketAddr>, Arc<AppChannel>)>,
     /// By process: how its host is reached.
     routes: HashMap<String, locate::Route>,
 }
@@ -72,7 +81,14 @@ impl StoreHosts {
         secret: &tls::Credentials,
         world: Arc<dyn World>,
     ) -> io::Result<Self> {
-        let (mut config, _) = secret.for_nodes()?;
+        Self::cluster_with(given, secret.for_nodes()?.0, world)
+    }
+
+    pub(super) fn cluster_with(
+        given: Vec<String>,
+        mut config: rustls::ClientConfig,
+        world: Arc<dyn World>,
+    ) -> io::Result<Self> {
         config.alpn_protocols = vec![b"h2".to_vec()];
         let tls = ClientTls::mutual(config, tls::SERVER_NAME).map_err(io::Error::other)?;
         Ok(Self { is_cluster: true, ..Self::one(given, tls, world) })
@@ -118,15 +134,7 @@ impl StoreHosts {
         let mut request = Request::new(body);
         *request.method_mut() = method;
         *request.uri_mut() = Uri::try_from(format!("{BASE}{path}")).map_err(io::Error::other)?;
-        let channel =
-            Arc::clone(self.known().channels.entry(host.to_owned()).or_insert_with(|| {
-                let (host, port) = host_and_port(host);
-                AppChannel::secured(
-                    PeerAddress { host, port },
-                    Arc::clone(&self.tls),
-                    Arc::clone(&self.world),
-                )
-            }));
+        let channel = self.channel_to(host);
         let response = channel.send_with(request, timeouts).await.map_err(|error| match error {
             // A connection that is merely reset during the handshake says nothing about trust.
             CallError::Tls { ref reason, .. }
@@ -146,6 +154,25 @@ impl StoreHosts {
             StatusCode::NOT_FOUND => Err(io::ErrorKind::NotFound.into()),
             status => Err(io::Error::other(format!("the other host answered {status}"))),
         }
+    }
+
+    /// The channel to where `address` is now. Requests in progress stay on the channel that they have.
+    fn channel_to(&self, address: &str) -> Arc<AppChannel> {
+        let location = LOCATIONS.of(address);
+        let mut known = self.known();
+        if let Some((made_for, channel)) = known.channels.get(address)
+            && *made_for == location
+        {
+            return Arc::clone(channel);
+        }
+        let (host, port) = match location {
+            Some(location) => (location.ip().to_string(), location.port()),
+            None => host_and_port(address),
+        };
+        let peer = PeerAddress { host, port };
+        let channel = AppChannel::secured(peer, Arc::clone(&self.tls), Arc::clone(&self.world));
+        known.channels.insert(address.to_owned(), (location, Arc::clone(&channel)));
+        channel
     }
 
     /// Makes new connections to `host` from now on, since the open ones may be dead without being closed.
@@ -204,6 +231,7 @@ impl StoreHosts {
         if *known.cluster.get_or_insert(nodes.cluster) != nodes.cluster {
             return Err(other_cluster(&host));
         }
+        self.note_locations(&nodes);
         known.members = nodes.addresses;
         Ok(host)
     }
@@ -229,6 +257,7 @@ impl StoreHosts {
             }
         }
         let ((host, nodes), mut known) = (found.ok_or_else(|| joined(errors))?, self.known());
+        self.note_locations(&nodes);
         (known.cluster, known.members) = (Some(nodes.cluster), nodes.addresses);
         Ok((host, nodes.can_serve))
     }
