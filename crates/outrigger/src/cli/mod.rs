@@ -15,6 +15,8 @@ mod cluster;
 mod compact;
 mod completion;
 mod config;
+#[cfg(feature = "controller")]
+mod controller;
 mod dapr_commands;
 mod doctor;
 mod explain;
@@ -120,6 +122,8 @@ enum CliCommand {
     Config(Box<config::ConfigArgs>),
     Policy(Box<policy::PolicyArgs>),
     K8s(k8s::K8sArgs),
+    #[cfg(feature = "controller")]
+    Controller(Box<controller::ControllerArgs>),
     Explain(explain::ExplainArgs),
     Completion(completion::CompletionArgs),
     #[command(alias = "build-info")]
@@ -178,13 +182,9 @@ fn run(
         CliCommand::Run(_)
         | CliCommand::Sidecar(_)
         | CliCommand::Gateway(_)
-        | CliCommand::Demo(_) => {
-            supervise::raise_open_files();
-            let cores = std::thread::available_parallelism().map_or(2, usize::from);
-            let mut builder = tokio::runtime::Builder::new_multi_thread();
-            builder.worker_threads(cores.clamp(2, 4)).thread_name("outrigger");
-            builder
-        }
+        | CliCommand::Demo(_) => server_runtime(),
+        #[cfg(feature = "controller")]
+        CliCommand::Controller(_) => server_runtime(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = builder
@@ -192,7 +192,7 @@ fn run(
         .build()
         .map_err(|error| Failure::internal("the runtime could not start").why(error))?;
     let outcome = runtime.block_on(async {
-        let environment = Environment::of_process();
+        let environment = outrigger_node::pod_identity::with_admin_token(Environment::of_process());
         let world = TokioWorld::with_uptime(outrigger_platform::uptime_ns);
         let settings = global.settings;
         let store_in_folder = folder::store;
@@ -205,6 +205,14 @@ fn run(
     // Remaining tasks have been asked to stop; a stuck blocking call must not delay the exit.
     runtime.shutdown_background();
     outcome
+}
+
+fn server_runtime() -> tokio::runtime::Builder {
+    supervise::raise_open_files();
+    let cores = std::thread::available_parallelism().map_or(2, usize::from);
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(cores.clamp(2, 4)).thread_name("outrigger");
+    builder
 }
 
 fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Output = Outcome>>> {
@@ -244,7 +252,9 @@ fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Outp
         CliCommand::Doctor(args) => Box::pin(doctor::run(args, context)),
         CliCommand::Config(args) => Box::pin(config::run(*args, context)),
         CliCommand::Policy(args) => Box::pin(policy::run(*args, context)),
-        CliCommand::K8s(args) => Box::pin(ready(k8s::run(&args))),
+        CliCommand::K8s(args) => Box::pin(k8s::run(args, context)),
+        #[cfg(feature = "controller")]
+        CliCommand::Controller(args) => Box::pin(controller::run(*args, context)),
         CliCommand::Explain(args) => Box::pin(ready(explain::run(&args))),
         CliCommand::Completion(args) => {
             Box::pin(ready(completion::run(&args, CommandLine::command())))

@@ -34,7 +34,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
             "app",
         ],
     ),
-    ("Commands for installation", &["k8s", "completion", "version"]),
+    ("Commands for installation", &["k8s", "controller", "completion", "version"]),
 ];
 
 /// `program`, with a help text that groups its commands.
@@ -72,6 +72,7 @@ mod tests {
         let shown = program.get_subcommands().filter(|command| !command.is_hide_set());
         let mut shown: Vec<&str> = shown.map(clap::Command::get_name).collect();
         let mut grouped = GROUPS.map(|(_, names)| names).concat();
+        grouped.retain(|name| cfg!(feature = "controller") || *name != "controller");
         shown.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(shown, grouped);

@@ -22,7 +22,10 @@ pub(super) fn run(args: &VersionArgs) -> Outcome {
         format => {
             let mut message = format!("outrigger {version}");
             let mut details = json!({ "version": version });
-            let missing: Vec<&str> = build_features::missing().collect();
+            let mut missing: Vec<&str> = build_features::missing().collect();
+            if !cfg!(feature = "controller") {
+                missing.push("controller");
+            }
             if !missing.is_empty() {
                 message.push_str(&format!(", built without {}", missing.join(", ")));
                 details["missingFeatures"] = missing.into();

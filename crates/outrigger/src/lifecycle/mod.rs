@@ -14,6 +14,7 @@
 
 pub(crate) mod app_environment;
 mod banner;
+pub(crate) mod pre_stop;
 mod processes;
 
 use crate::launch::Launch;
@@ -71,6 +72,7 @@ pub(crate) async fn run(
         let orphans = async move { supervise::reap_orphans(&*own).await };
         drop(world.spawn("orphans", Box::pin(orphans)));
     }
+    let pre_stop = pre_stop::Listener::bind(&options.environment)?;
     // A standby waits in its start for as long as all is well, so its stop is no failure.
     let may_stop_early = options.as_daprd || matches!(launch.node.data, DataLocation::Database(_));
     let mut runtime = tokio::select! {
@@ -79,7 +81,13 @@ pub(crate) async fn run(
             return Ok(if may_stop_early { ExitCode::SUCCESS } else { signal.exit().into() });
         }
     };
-    let reason = runtime.until_shutdown(Some(&mut signals)).await;
+    let reason = tokio::select! {
+        reason = runtime.until_shutdown(Some(&mut signals)) => reason,
+        () = pre_stop.called() => {
+            let reason = ShutdownReason::Signal(SignalRequest::Terminate);
+            return Ok(runtime.stop_with_app(reason, Some(&mut signals)).await);
+        }
+    };
     tokio::select! {
         code = runtime.stop(reason) => Ok(code),
         _ = signals.end() => {
@@ -134,13 +142,14 @@ pub(crate) async fn start(
     });
     let environment = options.environment.clone();
     let namespaces = Vec::from_iter(launch.apps.iter().map(|app| &*app.settings.namespace));
-    let node = Node::open_in(
+    let node = Node::open_enrolled(
         &namespaces,
         launch.node.clone(),
         environment,
         Arc::clone(world) as _,
         on_shutdown,
-    );
+    )
+    .await?;
     node.check_names(launch.subject())?;
     node.open_store().await?;
     node.reserve_ports(launch.apps.iter().map(|app| &app.settings));
@@ -252,7 +261,16 @@ impl StartedRuntime {
     }
 
     /// Shuts down gracefully; returns the exit code of the process.
-    pub(crate) async fn stop(mut self, reason: ShutdownReason) -> ExitCode {
+    pub(crate) async fn stop(self, reason: ShutdownReason) -> ExitCode {
+        self.stop_with_app(reason, None).await
+    }
+
+    /// The same. With `app_exit`, the API stays open until a signal says that the app has exited.
+    async fn stop_with_app(
+        mut self,
+        reason: ShutdownReason,
+        app_exit: Option<&mut Signals>,
+    ) -> ExitCode {
         if reason == ShutdownReason::Request(Shutdown::Force) {
             self.world.sleep(Duration::from_millis(100)).await;
             return Exit::Failed.into();
@@ -295,6 +313,9 @@ impl StartedRuntime {
             // Calls finish first, since an app that exits at once on SIGTERM would drop them. They get only half of the
             // remaining time, so that a stuck call does not prevent a graceful shutdown.
             self.node.finish_calls(Deadline::after(&*world, left(0) / 2)).await;
+        }
+        if let Some(signals) = app_exit {
+            signals.end().await;
         }
         self.processes.stop(left(500)).await;
         self.node.stop_serving(Deadline::after(&*world, left(3_000))).await;

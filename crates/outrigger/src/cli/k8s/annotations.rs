@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, fmt::Display};
 
 /// Annotations that are settings, with the key of each.
-const SETTINGS: [(&str, &str); 26] = [
+const SETTINGS: [(&str, &str); 27] = [
     ("app-id", "app.id"),
     ("app-port", "app.port"),
     ("app-protocol", "app.protocol"),
@@ -23,6 +23,7 @@ const SETTINGS: [(&str, &str); 26] = [
     ("disable-init-endpoints", "app.disable-init-endpoints"),
     ("idempotency-keys", "app.idempotency-keys"),
     ("grpc-port", "grpc.port"),
+    ("internal-grpc-port", "peer.direct-port"),
     ("sidecar-listen-addresses", "listen-addresses"),
     ("enable-metrics", "metrics.enabled"),
     ("metrics-port", "metrics.port"),
@@ -67,6 +68,13 @@ impl Annotations {
     pub(super) fn take(&mut self, name: &str) -> Option<String> {
         self.known.push(name.to_owned());
         self.values.remove(name).filter(|value| !value.is_empty())
+    }
+
+    /// Gives the annotation `value`, unless the pod has one.
+    #[cfg(feature = "controller")]
+    pub(super) fn set_default(&mut self, name: &str, value: String) {
+        let value = self.take(name).unwrap_or(value);
+        self.values.insert(name.to_owned(), value);
     }
 
     pub(super) fn parse<T, E: Display>(

@@ -1,70 +1,93 @@
-//! The sidecar's container and volumes. The chart in `deploy/helm` has the same; a test compares them.
+//! The sidecar's container and volumes, as far as they are the same with and without the controller.
 
-use super::{InjectArgs, annotations::Annotations, invalid};
+use super::{annotations::Annotations, invalid};
 use outrigger_command::failure::Failure;
+use outrigger_kubernetes::{
+    connection::variable,
+    names::{HEALTH_PORT, HTTP_PORT, SIDECAR_CONTAINER},
+};
 use outrigger_node::settings::{Layers, app::AppSettings};
 use outrigger_resources::spellings;
 use serde_json::{Value, json};
 use std::collections::HashSet;
 
-/// Dapr's name, so that commands and dashboards keep working.
-const CONTAINER: &str = "daprd";
-/// Volume names; the first two are also the names of their ConfigMaps.
-pub(super) const RESOURCES: &str = "outrigger-resources";
-pub(super) const CONFIG: &str = "outrigger-config";
-const SCRATCH: &str = "outrigger-scratch";
-const SOCKETS: &str = "outrigger-sockets";
-
-const HTTP_PORT: u16 = 3500;
-const HEALTH_PORT: u16 = 3501;
+/// The volume with the sockets of the sidecar's API.
+pub(super) const SOCKETS: &str = "outrigger-sockets";
+const SOCKETS_DIR: &str = "/var/run/dapr-sockets";
 /// The user of the image, for pods that would have the sidecar run as root.
 const USER: u32 = 65532;
 
-/// Adds the sidecar to `pod`, in place of an earlier one.
-pub(super) fn add(
-    pod: &mut Value,
-    annotations: &mut Annotations,
-    workload: &str,
-    is_job: bool,
-    args: &InjectArgs,
+/// What differs between `k8s inject` and the controller.
+pub(super) struct Base {
+    pub(super) image: String,
+    pub(super) default_app_id: String,
+    pub(super) is_native_by_default: bool,
+    pub(super) flags: Vec<String>,
+    /// The value of `--config`.
+    pub(super) config: Option<String>,
+    pub(super) env: Vec<Value>,
+    pub(super) volumes: Vec<Value>,
+    pub(super) mounts: Vec<Value>,
+}
+
+/// A sidecar that is not in its pod yet.
+pub(super) struct Sidecar {
+    pub(super) container: Value,
+    /// The settings that the annotations give it.
+    pub(super) layers: Layers,
+    pub(super) is_native: bool,
+}
+
+impl Sidecar {
+    /// Builds the container, and gives the pod's `spec` the volumes and the grace period that it needs.
+    pub(super) fn prepare(
+        spec: &mut Value,
+        annotations: &mut Annotations,
+        base: &Base,
+    ) -> Result<Self, Failure> {
+        if list(spec, "containers")?.is_empty() {
+            return Err(invalid("the pod has no containers"));
+        }
+        let (flags, layers) = annotations.flags(&base.default_app_id)?;
+        AppSettings::read(&layers, &base.default_app_id, false)
+            .map_err(|failure| invalid(failure.what()))?;
+        let mut container = container(annotations, flags, &layers, base)?;
+        if spec["securityContext"]["runAsUser"] == 0 {
+            container["securityContext"]["runAsUser"] = USER.into();
+        }
+        list(spec, "volumes")?.extend_from_slice(&base.volumes);
+        mount(spec, &mut container, annotations)?;
+        let drain =
+            ["shutdown.block", "shutdown.grace"].into_iter().filter_map(|key| layers.duration(key));
+        let needed = drain.fold(5_u64, |sum, time| sum.saturating_add(time.as_secs()));
+        if needed > spec["terminationGracePeriodSeconds"].as_u64().unwrap_or(30) {
+            spec["terminationGracePeriodSeconds"] = needed.into();
+        }
+        let is_native = annotations.parse("enable-native-sidecar", spellings::switch)?;
+        Ok(Self { container, layers, is_native: is_native.unwrap_or(base.is_native_by_default) })
+    }
+
+    /// The variables by which an app finds the sidecar.
+    pub(super) fn app_env(&self) -> Vec<Value> {
+        let grpc = self.layers.port("grpc.port").unwrap_or_default();
+        vec![
+            variable("DAPR_HTTP_PORT", &HTTP_PORT.to_string()),
+            variable("DAPR_GRPC_PORT", &grpc.to_string()),
+        ]
+    }
+}
+
+/// Adds `container` to the pod. A native sidecar starts before the app and stops after it.
+pub(super) fn place(
+    spec: &mut Value,
+    mut container: Value,
+    is_native: bool,
 ) -> Result<(), Failure> {
-    let spec = &mut pod["spec"];
-    remove(spec, "containers", &[CONTAINER]);
-    remove(spec, "initContainers", &[CONTAINER]);
-    remove(spec, "volumes", &[RESOURCES, CONFIG, SCRATCH, SOCKETS]);
-    if list(spec, "containers")?.is_empty() {
-        return Err(invalid("the pod has no containers"));
-    }
-    let (flags, layers) = annotations.flags(workload)?;
-    AppSettings::read(&layers, workload, false).map_err(|failure| invalid(failure.what()))?;
-    let mut sidecar = container(annotations, flags, &layers, args)?;
-    if spec["securityContext"]["runAsUser"] == 0 {
-        sidecar["securityContext"]["runAsUser"] = USER.into();
-    }
-    let sockets = annotations.take("unix-domain-socket-path");
-    mount(spec, &mut sidecar, annotations, sockets.is_some())?;
-    for app in list(spec, "containers")? {
-        let grpc = layers.port("grpc.port").unwrap_or_default();
-        for (name, port) in [("DAPR_HTTP_PORT", HTTP_PORT), ("DAPR_GRPC_PORT", grpc)] {
-            set(list(app, "env")?, json!({ "name": name, "value": port.to_string() }));
-        }
-        remove(app, "volumeMounts", &[SOCKETS]);
-        if let Some(path) = &sockets {
-            list(app, "volumeMounts")?.push(json!({ "name": SOCKETS, "mountPath": path }));
-        }
-    }
-    let drain =
-        ["shutdown.block", "shutdown.grace"].into_iter().filter_map(|key| layers.duration(key));
-    let needed = drain.fold(5_u64, |sum, time| sum.saturating_add(time.as_secs()));
-    if needed > spec["terminationGracePeriodSeconds"].as_u64().unwrap_or(30) {
-        spec["terminationGracePeriodSeconds"] = needed.into();
-    }
-    // An ordinary container would keep a job from completing.
-    if annotations.parse("enable-native-sidecar", spellings::switch)?.unwrap_or(is_job) {
-        sidecar["restartPolicy"] = "Always".into();
-        list(spec, "initContainers")?.push(sidecar);
+    if is_native {
+        container["restartPolicy"] = "Always".into();
+        list(spec, "initContainers")?.push(container);
     } else {
-        list(spec, "containers")?.push(sidecar);
+        list(spec, "containers")?.push(container);
     }
     Ok(())
 }
@@ -73,22 +96,24 @@ fn container(
     annotations: &mut Annotations,
     flags: Vec<String>,
     layers: &Layers,
-    args: &InjectArgs,
+    base: &Base,
 ) -> Result<Value, Failure> {
-    let fixed = [
-        "sidecar",
-        &format!("--dapr-public-port={HEALTH_PORT}"),
-        "--dapr-public-listen-address=$(POD_IP)",
-        "--metrics-listen-address=$(POD_IP)",
-        "--resources-path=/etc/outrigger/resources",
-    ]
-    .map(ToOwned::to_owned);
+    let mut args = vec![
+        "sidecar".to_owned(),
+        format!("--dapr-public-port={HEALTH_PORT}"),
+        "--dapr-public-listen-address=$(POD_IP)".to_owned(),
+        "--metrics-listen-address=$(POD_IP)".to_owned(),
+    ];
+    args.extend_from_slice(&base.flags);
+    args.extend(flags);
+    args.extend(base.config.iter().map(|config| format!("--config={config}")));
     let seccomp = annotations.take("sidecar-seccomp-profile-type");
     let mut container = json!({
-        "name": CONTAINER,
-        "image": annotations.take("sidecar-image").unwrap_or_else(|| args.image.clone()),
-        "args": fixed.into_iter().chain(flags).collect::<Vec<_>>(),
-        "env": environment(annotations, args)?,
+        "name": SIDECAR_CONTAINER,
+        "image": base.image,
+        "args": args,
+        "env": environment(annotations, base.env.clone())?,
+        "volumeMounts": base.mounts,
         "ports": ports(layers)?,
         // Not the readiness path, which waits for the app: the app may be waiting for the sidecar.
         "startupProbe": probe("/outbound", [1, 1, 180]),
@@ -138,47 +163,38 @@ fn ports(layers: &Layers) -> Result<Value, Failure> {
     let grpc = layers
         .port("grpc.port")
         .ok_or_else(|| invalid("dapr.io/grpc-port must be a fixed port"))?;
+    let direct = layers.port("peer.direct-port").filter(|port| *port != 0);
     let mut taken = HashSet::from([HTTP_PORT, HEALTH_PORT]);
-    let mut others = [Some(grpc), metrics, layers.port("app.port")].into_iter().flatten();
+    let mut others = [Some(grpc), metrics, direct, layers.port("app.port")].into_iter().flatten();
     if let Some(port) = others.find(|port| !taken.insert(*port)) {
         return Err(invalid(format!("port {port} is used twice in the pod"))
-            .help("change dapr.io/app-port, dapr.io/grpc-port or dapr.io/metrics-port"));
+            .help("change dapr.io/app-port, dapr.io/grpc-port, dapr.io/internal-grpc-port or dapr.io/metrics-port"));
     }
-    let named = [("dapr-health", Some(HEALTH_PORT)), ("dapr-metrics", metrics)].into_iter();
+    let named =
+        [("dapr-health", Some(HEALTH_PORT)), ("dapr-metrics", metrics), ("dapr-internal", direct)]
+            .into_iter();
     Ok(named
         .filter_map(|(name, port)| Some(json!({ "name": name, "containerPort": port? })))
         .collect())
 }
 
-fn environment(annotations: &mut Annotations, args: &InjectArgs) -> Result<Vec<Value>, Failure> {
-    let field =
-        |name, path| json!({ "name": name, "valueFrom": { "fieldRef": { "fieldPath": path } } });
-    let secret = |name: &str, secret: &str, key: &str| json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": secret, "key": key } } });
-    // A pod starts also if the Secret lacks such a key.
-    let optional = |name, key| {
-        let mut variable = secret(name, &args.secret, key);
-        variable["valueFrom"]["secretKeyRef"]["optional"] = true.into();
-        variable
-    };
-    let mut env = vec![
-        field("NAMESPACE", "metadata.namespace"),
-        field("POD_NAME", "metadata.name"),
-        field("POD_IP", "status.podIP"),
-        secret("OUTRIGGER_CLUSTER_SECRET", &args.secret, "cluster-secret"),
-        optional("OUTRIGGER_CLUSTER_PREVIOUS_SECRET", "cluster-previous-secret"),
-        optional("OUTRIGGER_ADMIN_TOKEN", "admin-token"),
-        json!({ "name": "OUTRIGGER_STORE", "value": args.store }),
-        json!({ "name": "OUTRIGGER_DATA_DIR", "value": "/tmp/outrigger" }),
-        // Kubernetes sets it to a URL in a namespace that has a Service named `app`.
-        json!({ "name": "APP_PORT", "value": "" }),
-    ];
+/// An entry of `env` whose value is in a Secret.
+pub(super) fn secret(name: &str, secret: &str, key: &str) -> Value {
+    json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": secret, "key": key } } })
+}
+
+/// `env`, with the variables that annotations add or replace.
+pub(super) fn environment(
+    annotations: &mut Annotations,
+    mut env: Vec<Value>,
+) -> Result<Vec<Value>, Failure> {
     for (annotation, name) in
         [("api-token-secret", "DAPR_API_TOKEN"), ("app-token-secret", "APP_API_TOKEN")]
     {
         env.extend(annotations.take(annotation).map(|from| secret(name, &from, "token")));
     }
     for (name, value) in annotations.pairs("env", '=')? {
-        set(&mut env, json!({ "name": name, "value": value }));
+        set(&mut env, variable(&name, &value));
     }
     for (name, from) in annotations.pairs("env-from-secret", '=')? {
         let (from, key) = from.split_once(':').unwrap_or((&from, &from));
@@ -187,34 +203,25 @@ fn environment(annotations: &mut Annotations, args: &InjectArgs) -> Result<Vec<V
     Ok(env)
 }
 
-/// Adds the sidecar's volumes to the pod, and mounts them together with the volumes that annotations name.
+/// Mounts the volumes that annotations ask for.
 fn mount(
     spec: &mut Value,
     sidecar: &mut Value,
     annotations: &mut Annotations,
-    has_sockets: bool,
 ) -> Result<(), Failure> {
-    let (volumes, flags) = (list(spec, "volumes")?, list(sidecar, "args")?);
-    let mut mounts = Vec::new();
-    let mut add = |name: &str, path: &str, kind: &str, source: Value| {
-        volumes.push(json!({ "name": name, kind: source }));
-        mounts.push(json!({ "name": name, "mountPath": path }));
-    };
-    add(SCRATCH, "/tmp", "emptyDir", json!({}));
-    add(
-        RESOURCES,
-        "/etc/outrigger/resources",
-        "configMap",
-        json!({ "name": RESOURCES, "optional": true }),
-    );
-    if let Some(name) = annotations.take("config") {
-        add(CONFIG, "/etc/outrigger/config", "configMap", json!({ "name": CONFIG }));
-        flags.push(format!("--config=/etc/outrigger/config/{name}.yaml").into());
+    if let Some(path) = annotations.take("unix-domain-socket-path") {
+        list(spec, "volumes")?.push(json!({ "name": SOCKETS, "emptyDir": { "medium": "Memory" } }));
+        list(sidecar, "volumeMounts")?.push(json!({ "name": SOCKETS, "mountPath": SOCKETS_DIR }));
+        list(sidecar, "args")?.push(format!("--unix-domain-socket={SOCKETS_DIR}").into());
+        for app in list(spec, "containers")? {
+            let mounts = list(app, "volumeMounts")?;
+            // Manifests for Dapr mount a volume of their own there.
+            mounts.retain(|mount| mount["mountPath"] != path);
+            mounts.push(json!({ "name": SOCKETS, "mountPath": path }));
+        }
     }
-    if has_sockets {
-        add(SOCKETS, "/var/run/dapr-sockets", "emptyDir", json!({ "medium": "Memory" }));
-        flags.push("--unix-domain-socket=/var/run/dapr-sockets".into());
-    }
+    let volumes = list(spec, "volumes")?;
+    let mounts = list(sidecar, "volumeMounts")?;
     for (annotation, read_only) in [("volume-mounts", true), ("volume-mounts-rw", false)] {
         for (name, path) in annotations.pairs(annotation, ':')? {
             if volumes.iter().all(|volume| volume["name"] != name) {
@@ -222,15 +229,16 @@ fn mount(
                     "dapr.io/{annotation} names {name}, which is not a volume of the pod"
                 )));
             }
+            // The volume may take the place of ours at /tmp.
+            mounts.retain(|mount| mount["mountPath"] != path);
             mounts.push(json!({ "name": name, "mountPath": path, "readOnly": read_only }));
         }
     }
-    sidecar["volumeMounts"] = mounts.into();
     Ok(())
 }
 
 /// The list at `key`, which is created if it is missing.
-fn list<'a>(object: &'a mut Value, key: &str) -> Result<&'a mut Vec<Value>, Failure> {
+pub(super) fn list<'a>(object: &'a mut Value, key: &str) -> Result<&'a mut Vec<Value>, Failure> {
     let object = object
         .as_object_mut()
         .ok_or_else(|| invalid(format!("a mapping with {key} is expected in the pod")))?;
@@ -242,14 +250,14 @@ fn list<'a>(object: &'a mut Value, key: &str) -> Result<&'a mut Vec<Value>, Fail
 }
 
 /// Replaces the item of the same name, or appends.
-fn set(items: &mut Vec<Value>, item: Value) {
+pub(super) fn set(items: &mut Vec<Value>, item: Value) {
     match items.iter_mut().find(|old| old["name"] == item["name"]) {
         Some(old) => *old = item,
         None => items.push(item),
     }
 }
 
-fn remove(object: &mut Value, key: &str, names: &[&str]) {
+pub(super) fn remove(object: &mut Value, key: &str, names: &[&str]) {
     if let Some(Value::Array(items)) = object.get_mut(key) {
         items.retain(|item| names.iter().all(|name| item["name"] != *name));
     }
