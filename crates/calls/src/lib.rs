@@ -65,7 +65,7 @@ pub use app_health::{AppHealth, Health, Probe, ProbeSettings, http_probe};
 pub use body::{Body, BoxError};
 pub use caller_limits::{CallerBulkhead, CallerLimits, CallerRateLimit, LimitKey};
 pub use directory::{
-    AppChannel, AppProtocol, AppTarget, Base, Border, CallGrant, CallbackTest, Cells,
+    AppChannel, AppProtocol, AppTarget, Base, Border, CallGrant, PODS_SUFFIX, app_namespace, CallbackTest, Cells,
     ChannelSettings, Directory, HttpEndpoint, Instances, Lookup, LookupSettings, PeerInstance,
     ProvenNamespace, Registration, RequestFilter, ResponseHook, RuntimeService, Target,
     UnknownProtocol, split_invocation,

@@ -41,6 +41,8 @@ pub struct Placement {
     pub isolation: Isolation,
     /// The namespaces whose apps it may call.
     pub neighbours: Vec<Neighbour>,
+    /// The store's name for the namespace, if the certificate of a Kubernetes pod gives it.
+    pub bound_to: Option<String>,
 }
 
 /// The placement as it changes: a [part](crate::HostState::part) of each host, and a [service](Assembly::service).
@@ -54,6 +56,13 @@ impl Placement {
     #[must_use]
     pub fn of(host: &Host) -> PlacementWatch {
         host.part().get_or_init(|| watch::channel(Self::default()).1).clone()
+    }
+
+    /// The store's name for the namespace of `host`.
+    #[must_use]
+    pub fn name_in_store(host: &Host) -> String {
+        let bound_to = Self::of(host).borrow().bound_to.clone();
+        bound_to.unwrap_or_else(|| host.name().namespace().to_owned())
     }
 
     /// Begins to watch the keys `range(namespace)` of each neighbour. The future ends when they change, or the neighbours do.

@@ -1,12 +1,13 @@
 //! The list of namespaces, and its changes. Every function takes the whole store.
 
 use crate::{
-    NamespaceError, process_name,
+    NamespaceError, pods, process_name,
     tables::{
         self, COMMON, Grant, Granted, LAST_RANGE, NAMESPACES, Namespace, Originals, Phase, USAGE,
         prefix_of,
     },
 };
+use outrigger_coordination::Registry;
 use outrigger_kernel::{DEFAULT_NAMESPACE, Deadline};
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Space, StoreFault, TransactError, Tx, Watch, Write,
@@ -22,6 +23,7 @@ pub(crate) const NAMESPACES_MAX: usize = 20_000;
 pub(crate) const GRANTS_MAX: usize = 2_000;
 /// With more, the copies of a batch of delayed events would not fit into one commit.
 pub(crate) const RECEIVERS_MAX: usize = 30;
+const PAGE_ROWS: usize = 1_000;
 const COMMIT_WITHIN: Duration = Duration::from_secs(30);
 
 /// Namespaces by name.
@@ -92,8 +94,9 @@ impl Namespace {
 }
 
 fn check_name(name: &str) -> Result<(), NamespaceError> {
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    if is_plain && (1..=NAME_BYTES_MAX).contains(&name.len()) {
+    let base = pods::app_namespace(name);
+    let is_plain = base.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_plain && (1..=NAME_BYTES_MAX).contains(&base.len()) {
         return Ok(());
     }
     Err(NamespaceError::Name(name.chars().take(2 * NAME_BYTES_MAX).collect()))
@@ -182,21 +185,41 @@ pub(crate) async fn begin_range(
     current: u32,
 ) -> Result<u32, NamespaceError> {
     check_new_name(name)?;
-    let hash = process_name::hash(name);
     change(store, |draft| {
-        if let Some(other) =
-            draft.catalog.keys().find(|it| *it != name && process_name::hash(it) == hash)
-        {
-            return Err(NamespaceError::SameHash(other.clone()));
-        }
+        let range = draft.new_range(name)?;
         if draft.row(name).range != current {
             return Err(NamespaceError::Superseded(name.to_owned()));
         }
-        draft.last_range += 1;
-        draft.row(name).next_range = Some(draft.last_range);
-        Ok(draft.last_range)
+        draft.row(name).next_range = Some(range);
+        Ok(range)
     })
     .await
+}
+
+/// Gives `name` an empty range in one commit, unless it has a range by now.
+pub(crate) async fn create_empty(
+    store: &Space,
+    name: &str,
+    was_in_use: bool,
+) -> Result<(), NamespaceError> {
+    let body = async |tx: Tx| {
+        let before = Draft::read(&tx).await?;
+        let mut draft = before.clone();
+        if draft.row(name).usable_range(name).map_err(TransactError::Refused)? != COMMON {
+            return Ok(());
+        }
+        // Read for the conflict: a runtime that registers after the check makes the transaction run again.
+        let mut rest = Registry::range();
+        while let Some(last) = tx.scan(&rest, PAGE_ROWS, Direction::Forward).await?.entries.pop() {
+            rest = rest.after(&last.key);
+        }
+        pods::check_unused(store, name).await.map_err(TransactError::Refused)?;
+        draft.row(name).range = draft.new_range(name).map_err(TransactError::Refused)?;
+        draft.row(name).was_in_use = was_in_use;
+        draft.write(&before, &tx).map_err(TransactError::Refused)
+    };
+    let done = store.transact(Deadline::after(&**store.world(), COMMIT_WITHIN), body).await;
+    done.map(drop).map_err(TransactError::into_error)
 }
 
 /// What a range has been filled with.
@@ -287,6 +310,23 @@ impl Draft {
 
     fn row(&mut self, name: &str) -> &mut Namespace {
         self.catalog.entry(name.to_owned()).or_default()
+    }
+
+    fn new_range(&mut self, name: &str) -> Result<u32, NamespaceError> {
+        let hash = process_name::hash(name);
+        for (other, row) in self.catalog.iter().filter(|(other, _)| *other != name) {
+            if process_name::hash(other) == hash {
+                return Err(NamespaceError::SameHash(other.clone()));
+            }
+            // With two ranges, pods would find only one.
+            if pods::app_namespace(other) == pods::app_namespace(name)
+                && row.phase() != Phase::Shared
+            {
+                return Err(NamespaceError::OtherName(other.clone()));
+            }
+        }
+        self.last_range += 1;
+        Ok(self.last_range)
     }
 
     fn set_grant(&mut self, grant: &Grant, is_granted: bool) -> Result<(), NamespaceError> {

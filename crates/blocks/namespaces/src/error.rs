@@ -82,6 +82,18 @@ pub enum NamespaceError {
     Duplicates(String),
     #[error(transparent)]
     Store(StoreFault),
+    #[error(
+        "the namespace {0} is not isolated yet, and its apps may have data that isolation would hide"
+    )]
+    HasData(String),
+    #[error(
+        "no namespace is isolated while the store has runtimes of a release without `outrigger namespace`"
+    )]
+    EarlierRelease,
+    #[error("the store already knows that namespace as {0}")]
+    OtherName(String),
+    #[error("{refused}: the data of {app} is in {name}, which is for pods that the controller serves", refused = StoreFault::CLIENT_REFUSED)]
+    AmongPods { app: String, name: String },
 }
 
 impl<T: Into<StoreFault>> From<T> for NamespaceError {
@@ -95,7 +107,9 @@ impl NamespaceError {
         CommitError::Unavailable(self.to_string())
     }
 
-    fn remedy(&self) -> Option<String> {
+    /// What the operator can do about it.
+    #[must_use]
+    pub fn remedy(&self) -> Option<String> {
         Some(match self {
             Self::NotCreated(name) | Self::Deleted(name) => format!("`outrigger namespace create {name}` creates it"),
             Self::Creating(name) => format!("if that was interrupted, repeat `outrigger namespace create {name}`, or cancel it with `outrigger namespace delete {name}`"),
@@ -108,6 +122,9 @@ impl NamespaceError {
             Self::Replicated(_) => "let the other sites catch up, delete the namespace, and restore it then".to_owned(),
             Self::Unfinished(_) => "wait for that command, repeat it, or add --cancel-unfinished".to_owned(),
             Self::Duplicates(_) => "wait until they are due, or add --allow-duplicates if its handlers recognise an event by its id".to_owned(),
+            Self::HasData(name) => format!("stop the apps that still have the cluster's secret in that namespace, and move their data with `outrigger namespace create {name}` on a node of the store; if no app has ever run in the namespace, add --leave '*'"),
+            Self::EarlierRelease => "upgrade all nodes and runtimes of the store first".to_owned(),
+            Self::AmongPods { app, name } => format!("let the controller inject its sidecar, or give that data up with `outrigger app delete {name}/{app}`"),
             _ => return None,
         })
     }

@@ -16,6 +16,7 @@
 //! | `sender`, `receiver` | the two sides of a granted topic |
 //! | `survey` | what a range holds, by the blocks' word on each row |
 //! | `plan`, `transfer`, `removal` | the data of a namespace when it is created or restored, and of an app that is removed |
+//! | `pods` | the isolation of a Kubernetes namespace at its first pod |
 //! | `erasure` | the request of `outrigger compact`, and the nodes' reports |
 #![forbid(unsafe_code)]
 
@@ -28,6 +29,7 @@ mod error;
 mod follower;
 mod governor;
 pub mod plan;
+pub mod pods;
 pub mod process_name;
 pub mod receiver;
 pub mod removal;

@@ -4,7 +4,7 @@
 //! the operator.
 
 use crate::{
-    NamespaceError, catalog,
+    NamespaceError, catalog, pods,
     survey::{Extent, Rows, Survey, has_key_prefix, is_group_of},
     tables::{COMMON, Namespace},
 };
@@ -89,7 +89,9 @@ impl Traces<'_> {
         match (&dataset.owner, extent.mobility) {
             (Owner::Store, _) | (_, Mobility::Statistics | Mobility::Annotation) => None,
             (Owner::App(app), _) => {
-                AppName::from_storage_name(app).is_in(self.namespace).then_some(Action::Move)
+                let app = AppName::from_storage_name(app);
+                let is_own = app.is_in(self.namespace) && !app.id().is_empty();
+                (is_own && !self.others.contains(&app)).then_some(Action::Move)
             }
             (Owner::Namespace(namespace), _) => {
                 (namespace == self.namespace).then_some(Action::Move)
@@ -159,11 +161,13 @@ impl Plan {
         let catalog = catalog::all(store).await?;
         let has_left =
             |namespace: &str| catalog.get(namespace).is_some_and(Namespace::has_left_common_range);
+        let namespace = pods::app_namespace(name);
+        let leaving = pods::Leaving::read(store, name).await?;
         let survey = Survey::read(rows).await?;
         let apps = survey.apps().into_iter().filter(|app| !has_left(app.namespace()));
-        let (own, others) = apps.partition(|app| app.is_in(name));
+        let (own, others) = apps.partition(|app| leaving.contains(*app));
         let are_complete = has_left(name) || Registry::knows_all_apps(&*rows.snapshot).await?;
-        let traces = Traces { namespace: name, own, others, are_complete };
+        let traces = Traces { namespace, own, others, are_complete };
         let mut plan = Self {
             was_in_use: !are_complete || !traces.own.is_empty(),
             knows_all_users: are_complete,

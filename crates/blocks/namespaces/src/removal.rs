@@ -59,11 +59,15 @@ impl<'a> Removal<'a> {
         let range_of =
             |name: &str| catalog.get(name).map_or(Ok(COMMON), |it| it.usable_range(name));
         let range = range_of(app.namespace())?;
+        let namespace = crate::pods::app_namespace(app.namespace());
+        if range == COMMON && namespace != app.namespace() {
+            return Err(NamespaceError::NotCreated(app.namespace().to_owned()));
+        }
+        let app = AppName::new(namespace, app.id());
         let survey = Survey::of(store, range, blocks).await?;
-        let others = survey
-            .apps()
-            .into_iter()
-            .filter(|other| *other != app && range_of(other.namespace()) == Ok(range));
+        let others = survey.apps().into_iter().filter(|other| *other != app).filter(|other| {
+            other.is_in(app.namespace()) || range_of(other.namespace()) == Ok(range)
+        });
         let other_ids = others.map(|other| other.id().to_owned()).collect();
         let knows_all_apps =
             Registry::knows_all_apps(&*store.snapshot(Level::Linearizable).await?).await?;
@@ -93,6 +97,12 @@ impl<'a> Removal<'a> {
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
         self.outboxes = OutboxQueues::of(&*snapshot, self.app).await?;
         Ok(())
+    }
+
+    /// The app, as it calls itself.
+    #[must_use]
+    pub fn app(&self) -> AppName<'a> {
+        self.app
     }
 
     /// The range of the app.

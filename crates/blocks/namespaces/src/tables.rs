@@ -182,7 +182,7 @@ impl Grant {
         let Some(Granted::Calls(app)) = &self.granted else { return None };
         Some(outrigger_calls::CallGrant {
             callers: self.to.clone(),
-            namespace: self.from.clone(),
+            namespace: crate::pods::app_namespace(&self.from).to_owned(),
             app_id: (app != EVERY_APP).then(|| app.clone()),
         })
     }

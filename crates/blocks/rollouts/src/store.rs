@@ -24,7 +24,7 @@ pub(crate) fn fault(failure: StoreFault) -> Fault {
 
 /// The rollouts of the apps of `namespace`.
 pub(crate) fn of_namespace(namespace: &str) -> KeyRange {
-    ROLLOUTS.range(&(namespace.to_owned(),))
+    ROLLOUTS.range(&(outrigger_calls::app_namespace(namespace).to_owned(),))
 }
 
 /// The rollouts beyond the border that calls have to follow.

@@ -5,6 +5,15 @@ use crate::{CallError, Caller, Refusal};
 use outrigger_kernel::{AppName, namespace_or_default};
 use std::sync::Arc;
 
+/// What the name of an isolated namespace ends in that has only the Kubernetes pods of another.
+pub const PODS_SUFFIX: &str = ".pods";
+
+/// The namespace of the apps in the isolated namespace `name`. Certificates and stored grants have `name` itself.
+#[must_use]
+pub fn app_namespace(name: &str) -> &str {
+    name.strip_suffix(PODS_SUFFIX).unwrap_or(name)
+}
+
 /// Lets the apps of one namespace call an app of another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallGrant {
@@ -55,7 +64,7 @@ impl Border {
 
     fn admits(&self, proven: Option<&str>, claimed: Option<&str>, app: AppName<'_>) -> bool {
         match (proven, claimed) {
-            (Some(proven), Some(claimed)) if proven != claimed => false,
+            (Some(proven), Some(claimed)) if app_namespace(proven) != claimed => false,
             (Some(proven), _) if self.isolated.as_deref() == Some(proven) => true,
             // An empty id stands for the services of the runtime itself, such as its actors.
             (Some(proven), _) => !app.id().is_empty() && self.has_grant(proven, app),
@@ -112,7 +121,7 @@ fn a_host_of_another_namespace_reaches_only_what_is_granted() {
     let border = Border {
         isolated: Some("live".to_owned()),
         neighbours: Vec::new(),
-        grants: vec![grant("web", Some("shop")), grant("ops", None)],
+        grants: vec![grant("web", Some("shop")), grant("ops", None), grant("hub.pods", None)],
     };
     for (proven, claimed, callee, is_admitted) in [
         (Some("live"), Some("live"), "bank", true),
@@ -124,6 +133,10 @@ fn a_host_of_another_namespace_reaches_only_what_is_granted() {
         (Some("trial"), None, "shop", false),
         (Some("ops"), None, "bank", true),
         (Some("ops"), None, "", false),
+        (Some("hub.pods"), Some("hub"), "bank", true),
+        (Some("hub.pods"), Some("ops"), "bank", false),
+        (Some("ops.pods"), Some("ops"), "bank", false),
+        (None, Some("hub"), "bank", false),
         (None, Some("default"), "shop", false),
         (None, Some("web"), "shop", true),
     ] {

@@ -10,7 +10,7 @@ mod tests;
 
 pub use profile::{Profile, ProfileError};
 
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{AppName, Deadline, non_default_namespace};
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Page, Snapshot, Space, StoreFault, TransactError, Tx, Watch, Write,
 };
@@ -238,6 +238,19 @@ impl Registry {
     #[must_use]
     pub fn known_app(key: &[u8]) -> Option<(String, String)> {
         KNOWN_APPS.decode_key(key).ok()
+    }
+
+    /// Whether `app` has been registered here.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn knows(&self, app: AppName<'_>) -> Result<bool, StoreFault> {
+        // The default namespace is stored as the runtime was given it.
+        let spellings =
+            [app.namespace(), non_default_namespace(app.namespace()).unwrap_or_default()];
+        let keys = spellings.map(|it| KNOWN_APPS.key(&(it.to_owned(), app.id().to_owned())));
+        let found = self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await?;
+        Ok(found.iter().any(Option::is_some))
     }
 
     /// The namespace of the app that `write` registers, if it does.

@@ -63,6 +63,7 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
     let app =
         AppName::parse(args.app.trim(), given_namespace(context).unwrap_or(DEFAULT_NAMESPACE));
     let mut removal = Removal::prepare(store, &BLOCKS, app).await?;
+    let app = removal.app();
     if args.sole_owner {
         removal.assume_sole_owner();
     }

@@ -177,16 +177,25 @@ impl Selection {
         context: &Context,
     ) -> Result<Vec<(Place, Unfinished)>, Failure> {
         let mut found = Vec::new();
+        let mut left_out = BTreeSet::new();
         for range in catalog::spaces(space).await.map_err(store_failed)? {
             for recovery in BLOCKS.iter().filter_map(Block::recovery) {
                 let all = recovery.unfinished(&range, usize::MAX).await.map_err(store_failed)?;
-                let place = || Place { recovery, range: range.clone() };
-                found.extend(
-                    all.into_iter()
-                        .filter(|work| self.matches(work, given_namespace(context)))
-                        .map(|work| (place(), work)),
-                );
+                for work in all {
+                    if self.matches(&work, given_namespace(context)) {
+                        found.push((Place { recovery, range: range.clone() }, work));
+                    } else if self.matches(&work, None) {
+                        left_out
+                            .insert(AppName::from_storage_name(&work.app).namespace().to_owned());
+                    }
+                }
             }
+        }
+        if !left_out.is_empty() {
+            let names = Vec::from_iter(left_out).join(", ");
+            output::note(&format!(
+                "work also waits in the namespaces {names}; unset NAMESPACE to include it"
+            ));
         }
         Ok(found)
     }

@@ -10,7 +10,7 @@ use crate::{
 };
 use outrigger_command::output;
 use outrigger_keyspace::{Space, StoreFault};
-use outrigger_server::{
+use outrigger_server::{placement::Placement, 
     Host,
     errors::Fault,
     http::{Exchange, Request, answer::Json},
@@ -98,7 +98,7 @@ impl NamespaceStatus {
     }
 
     pub(crate) async fn of(host: &Host) -> Result<Self, StoreFault> {
-        let name = host.name().namespace();
+        let name = &Placement::name_in_store(host);
         let Some(Store(store)) = host.part().get() else {
             return Ok(Self::new(name, Namespace::default(), Usage::default()));
         };

@@ -92,10 +92,10 @@ pub(crate) async fn all(host: &Arc<Host>, apps: &Apps) -> Result<Vec<ListedProbl
     let mut problems = shared_ids(host);
     problems.retain(|it| apps.contains(&it.app));
     problems.extend(of_usage(&NamespaceStatus::of(host).await?));
-    if host.name().is_in(DEFAULT_NAMESPACE) {
+    let name = &Placement::name_in_store(host);
+    if name == DEFAULT_NAMESPACE {
         problems.extend(of_catalog(host).await?);
     } else if let Some(Store(store)) = host.part().get() {
-        let name = host.name().namespace();
         problems.extend(missed_events(store, name, &catalog::get(store, name).await?).await?);
     }
     Ok(problems)

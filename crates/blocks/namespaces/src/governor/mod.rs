@@ -9,13 +9,14 @@ mod rate;
 use crate::{
     CatalogFollower, NamespaceError,
     follower::Known,
+    pods,
     tables::{COMMON, Namespace, split_key},
 };
 use bytes::Bytes;
 use meter::Meter;
 use outrigger_command::output;
 use outrigger_coordination::Registry;
-use outrigger_kernel::{BoxFuture, DEFAULT_NAMESPACE, Wall, namespace_or_default};
+use outrigger_kernel::{AppName, BoxFuture, DEFAULT_NAMESPACE, Wall, namespace_or_default};
 use outrigger_keyspace::{
     CommitError, CommitId, Commits, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot,
     Space, Status, StoreFault, Transaction, Watch, Write, accepted,
@@ -228,6 +229,7 @@ impl Governor {
         let mut admitted = if range == COMMON {
             // Without the delay of other refusals, since the runtime keeps writing until it has this one.
             check_registrations(&known, &transaction)?;
+            Box::pin(self.check_not_among_pods(&known, &transaction)).await?;
             Ok(())
         } else {
             self.admit(&known, range, &transaction, origin).await
@@ -239,6 +241,24 @@ impl Governor {
             Ok(()) => self.engine().commit(transaction).await,
             Err(refusal) => self.refuse(transaction.id, refusal).await,
         }
+    }
+
+    /// A release that does not know the ranges of pods would run their apps without their data.
+    async fn check_not_among_pods(
+        &self,
+        known: &Known,
+        transaction: &Transaction,
+    ) -> Result<(), CommitError> {
+        for write in &transaction.writes {
+            let Some((namespace, id)) = registered_app(write) else { continue };
+            let app = AppName::new(&namespace, &id);
+            if known.catalog.contains_key(&pods::name_of(app.namespace())) {
+                pods::check_not_among_pods(&self.catalog.store, app)
+                    .await
+                    .map_err(NamespaceError::into_refusal)?;
+            }
+        }
+        Ok(())
     }
 
     /// A refusal says that nothing has changed, which is wrong for the duplicate of a commit that was accepted.
@@ -267,6 +287,12 @@ impl Governor {
 
 fn reserve(quota: u64) -> u64 {
     quota.max(RESERVE_BYTES_MIN)
+}
+
+/// The namespace and the id of the app that `write` makes known.
+fn registered_app(write: &Write) -> Option<(String, String)> {
+    let Write::Put { key, .. } = write else { return None };
+    Registry::known_app(key)
 }
 
 /// The namespaces, other than the default one, whose apps `transaction` registers in the common range.
@@ -323,6 +349,7 @@ impl KeySpace for Governor {
             self.common.keep_measuring();
             if !self.may_need_copies(&transaction)
                 && registered_namespaces(&transaction).next().is_none()
+                && transaction.writes.iter().all(|write| registered_app(write).is_none())
             {
                 return self.engine().commit(transaction);
             }

@@ -14,6 +14,7 @@ use outrigger_keyspace::Space;
 use outrigger_namespaces::{
     catalog,
     plan::{Action, Choice, Plan},
+    pods::Leaving,
     tables::Phase,
     transfer,
 };
@@ -67,7 +68,8 @@ pub(super) async fn run(args: &CreateArgs, store: &Space, context: &Context) -> 
         return Ok(ExitCode::SUCCESS);
     }
     common.data.check_upgraded(store, context).await?;
-    common.data.check_stopped(store, |app| app.is_in(name), context).await?;
+    let leaving = Leaving::read(store, name).await.map_err(store_failed)?;
+    common.data.check_stopped(store, |app| leaving.contains(app), context).await?;
     audit(store, "CreateNamespace", context).await;
     transfer::create(store, &BLOCKS, name, &choices, &mut copy_progress(&*context.world)).await?;
     // In other formats, the plan is the whole output.

@@ -2,14 +2,15 @@
 
 use super::{Named, trimmed};
 use crate::cli::{restored::store_failed, store::audit};
-use outrigger_command::{Context, Outcome, output};
+use outrigger_command::{Context, Outcome, failure::Failure, output};
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{
-    catalog,
+    catalog, pods,
     receiver::{check_no_duplicates, forget_missed, missed},
     tables::{EVERY_APP, Grant, Granted},
 };
+use outrigger_node::settings::flags::Flags;
 use outrigger_resources::spellings;
 use std::time::Duration;
 
@@ -127,6 +128,9 @@ pub(super) async fn grant(
     if is_granted {
         named.common.data.check_upgraded(store, context).await?;
     }
+    for side in [&named.name, to] {
+        note_name_of_pods(side, store, context).await?;
+    }
     audit(store, if is_granted { "Grant" } else { "RevokeGrant" }, context).await;
     let grants = Vec::from_iter(calls.iter().chain(topic).map(grant));
     if is_granted && !allow_duplicates {
@@ -148,4 +152,24 @@ pub(super) async fn grant(
         output::note(&format!("{to} has missed {count} of the granted events; {remark}"));
     }
     named.done(&format!("{} that to {to}", if is_granted { "grants" } else { "no longer grants" }))
+}
+
+/// On a node that admits Kubernetes pods, says so if those of `namespace` go by another name.
+async fn note_name_of_pods(
+    namespace: &str,
+    store: &Space,
+    context: &Context,
+) -> Result<(), Failure> {
+    let (layers, _) = Flags::default().layers_in(context)?;
+    if !layers.switch("cluster.admit-pods") {
+        return Ok(());
+    }
+    let own = layers.text("namespace").unwrap_or_default();
+    let name = pods::choose_name(store, namespace, own).await.map_err(store_failed)?;
+    if name != namespace {
+        output::note(&format!(
+            "this does not concern the injected pods of {namespace}; name them as {name}"
+        ));
+    }
+    Ok(())
 }
