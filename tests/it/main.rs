@@ -31,6 +31,7 @@ mod noisy;
 mod once;
 mod outages;
 mod payloads;
+mod pod_identity;
 mod policies;
 mod process;
 mod protections;

@@ -72,6 +72,20 @@ impl JsonService {
         self.send(request.map_err(|error| error.to_string())?, target, credentials).await
     }
 
+    /// Sends `POST target` with JSON; otherwise as [`JsonService::get`].
+    #[cfg(feature = "kubernetes")]
+    pub(crate) async fn post_json(
+        &self,
+        target: &str,
+        credentials: (HeaderName, &str),
+        content: &serde_json::Value,
+    ) -> Result<(StatusCode, Bytes), String> {
+        let request = Request::post("/")
+            .header(http::header::CONTENT_TYPE, "application/json")
+            .body(body::full(Bytes::from(content.to_string())));
+        self.send(request.map_err(|error| error.to_string())?, target, credentials).await
+    }
+
     async fn send(
         &self,
         mut request: Request<Body>,

@@ -1,6 +1,9 @@
 //! Kubernetes secrets as a secret store, accessed with the pod's service account or a kubeconfig file.
 
 mod access;
+mod api_server;
+
+pub use api_server::ApiServer;
 
 use crate::{ConnectorContext, json_service::path};
 use access::Access;

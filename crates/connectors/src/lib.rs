@@ -33,7 +33,7 @@ mod json_service;
 #[cfg(feature = "kafka")]
 pub mod kafka;
 #[cfg(feature = "kubernetes")]
-mod kubernetes;
+pub mod kubernetes;
 pub mod locks;
 pub mod metadata;
 #[cfg(feature = "nats")]

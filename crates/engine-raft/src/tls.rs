@@ -4,8 +4,11 @@
 //! alike.
 
 mod credentials;
+pub mod enrolment;
+mod renewable;
 
 pub use credentials::{Credentials, HostKey, RUNTIME_NAME, SERVER_NAME, derive, is_node};
+pub use renewable::Renewable;
 
 use crate::{Transport, messages::Rejection, pieces::MESSAGE_BYTES_MAX};
 use futures_util::FutureExt;

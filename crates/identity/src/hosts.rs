@@ -5,6 +5,9 @@
 //! the list has it unrevoked: one that the list has lost, as after a restore, could not be revoked, and is refused.
 //!
 //! A host that has joined without a name has no credential. Such hosts cannot be told apart, so one entry revokes them all.
+//!
+//! The Kubernetes pods of a namespace share one credential, so that the list does not change as pods come and go. That credential
+//! has no end, and each pod's certificate expires by itself.
 
 use crate::{
     AuthorityError, Refused,
@@ -30,8 +33,10 @@ const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 const CREDENTIALS_MAX: usize = 10_000;
 /// The name of the entry that revokes the hosts without a name. No host can have it.
 const UNNAMED: &str = "(unnamed)";
-/// The expiry of that entry, in the year 2200: the access that it revokes has no end.
-const UNNAMED_EXPIRES: Wall = Wall(7_258_118_400_000);
+/// The host name of the pods of a namespace. No other host can have it.
+const PODS: &str = "(pods)";
+/// The expiry of those two kinds of entry, in the year 2200.
+const NEVER: Wall = Wall(7_258_118_400_000);
 
 /// The right of one host to use a store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,7 +77,7 @@ impl HostCredential {
 
     /// Stands for all hosts without a name. The list has it only once it is revoked.
     pub(crate) fn unnamed() -> Self {
-        Self { name: UNNAMED.to_owned(), id: 0, expires: UNNAMED_EXPIRES }
+        Self { name: UNNAMED.to_owned(), id: 0, expires: NEVER }
     }
 
     /// Checks that hosts without a name are admitted, as `tx` reads the list.
@@ -82,6 +87,10 @@ impl HostCredential {
             return Err(TransactError::Refused(Refused::HostRevoked(unnamed.name).into()));
         }
         Ok(())
+    }
+
+    fn is_of_pods(&self) -> bool {
+        self.name.starts_with(PODS)
     }
 
     fn table(&self) -> Table<(String, u64), HostRow> {
@@ -158,7 +167,8 @@ impl HostList {
     /// When the name is invalid, the list is full, or the store fails.
     pub async fn issue(&self, name: &str, ttl: Duration) -> Result<HostCredential, AuthorityError> {
         name.splitn(2, BOUND_TO).try_for_each(check_segment)?;
-        if self.read(Level::Linearizable).await?.len() >= CREDENTIALS_MAX {
+        let entries = self.read(Level::Linearizable).await?;
+        if entries.iter().filter(|it| !it.credential.is_of_pods()).count() >= CREDENTIALS_MAX {
             return Err(AuthorityError::TooManyHosts(CREDENTIALS_MAX));
         }
         let issued = self.space.world().wall();
@@ -168,6 +178,35 @@ impl HostList {
         let entry = HostEntry { credential, issued, revoked: None };
         self.write(std::slice::from_ref(&entry)).await?;
         Ok(entry.credential)
+    }
+
+    /// The credential of the Kubernetes pods that are bound to `namespace`. It is added if the list has none that is unrevoked.
+    ///
+    /// # Errors
+    /// When the name is invalid, or the store fails.
+    pub async fn of_pods(&self, namespace: &str) -> Result<HostCredential, AuthorityError> {
+        check_segment(namespace)?;
+        let world = &**self.space.world();
+        let new = HostCredential {
+            name: HostCredential::bound_name(PODS, namespace),
+            id: u64::from_le_bytes(random()?),
+            expires: NEVER,
+        };
+        let body = async |tx: Tx| {
+            let range = BOUND_HOSTS.range(&(new.name.clone(),));
+            for entry in tx.scan(&range, CREDENTIALS_MAX, Direction::Forward).await?.entries {
+                if BOUND_HOSTS.decode(entry.value.bytes)?.revoked_ms == 0 {
+                    return Ok(BOUND_HOSTS.decode_key(&entry.key)?.1);
+                }
+            }
+            let row = HostRow { issued_ms: world.wall().0, expires_ms: NEVER.0, revoked_ms: 0 };
+            tx.put(&BOUND_HOSTS, &new.key(), &row, None);
+            // It takes running apps to drain a full store.
+            tx.making_room();
+            Ok::<_, TransactError<AuthorityError>>(new.id)
+        };
+        let (id, _) = self.space.transact(Deadline::after(world, COMMIT_WITHIN), body).await?;
+        Ok(HostCredential { id, ..new })
     }
 
     /// All credentials, by name and then by age.
@@ -261,11 +300,15 @@ impl HostList {
                     expires_ms: credential.expires.0,
                     revoked_ms: revoked.map_or(0, |at| at.0),
                 };
+                let ends = match revoked {
+                    Some(at) if credential.is_of_pods() => *at,
+                    _ => credential.expires,
+                };
                 tx.put(
                     &credential.table(),
                     &credential.key(),
                     &row,
-                    Some(credential.expires.plus(RETENTION)),
+                    Some(ends.plus(RETENTION)),
                 );
                 if revoked.is_some() {
                     // A host that has filled the disk can still be revoked.

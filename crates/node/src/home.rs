@@ -3,16 +3,22 @@
 //! A process has one range for its whole life. So its brokers, traces, registry and console need not tell ranges apart. If the range of
 //! its namespace changes, the process ends.
 
-use crate::{Node, Notice};
-use outrigger_calls::{Border, Directory};
-use outrigger_kernel::{DEFAULT_NAMESPACE, Deadline, namespace_or_default, within};
+use crate::{
+    Node, Notice, OnShutdown,
+    pod_identity::PodIdentity,
+    settings::node::{DataLocation, NodeSettings},
+};
+use outrigger_calls::{Border, CallGrant, Directory};
+use outrigger_command::Environment;
+use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, Deadline, World, namespace_or_default, within};
 use outrigger_keyspace::{Hold, Prefixed, Space, Watch};
 use outrigger_namespaces::{
     NamespaceError,
     api::problems::shared_ids,
     catalog::{self, Catalog},
+    pods::{self, app_namespace},
     process_name,
-    tables::{COMMON, prefix_of},
+    tables::{COMMON, Namespace, Phase, prefix_of},
 };
 use outrigger_server::placement::{Isolation, Neighbour, Placement};
 use outrigger_work::RETRY_DELAY;
@@ -29,7 +35,9 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(crate) struct Home {
-    /// The namespaces of its apps.
+    /// The identity of its Kubernetes pod, if that decides the namespace.
+    pub(crate) pod: Option<Arc<PodIdentity>>,
+    /// The store's names for the namespaces of its apps.
     namespaces: BTreeSet<String>,
     /// None is needed for the default namespace, which always has the common range.
     view: OnceLock<Arc<Prefixed>>,
@@ -44,6 +52,12 @@ impl Home {
     pub(crate) fn new(namespaces: &[&str]) -> Arc<Self> {
         let namespaces = namespaces.iter().map(|it| namespace_or_default(it).to_owned()).collect();
         Arc::new(Self { namespaces, ..Self::default() })
+    }
+
+    pub(crate) fn of_pod(pod: Arc<PodIdentity>) -> Arc<Self> {
+        let home = Self { namespaces: [pod.bound_to.clone()].into(), ..Self::default() };
+        home.placement.send_modify(|it| it.bound_to = Some(pod.bound_to.clone()));
+        Arc::new(Self { pod: Some(pod), ..home })
     }
 
     /// The namespace that the process would have to itself, if that was created.
@@ -81,15 +95,25 @@ impl Home {
         &self,
         store: &Space,
         directory: &Directory,
+        is_remote: bool,
     ) -> Result<Infallible, NamespaceError> {
         let mut changes =
             Vec::from_iter(self.namespaces.iter().map(|name| catalog::watch(store, name)));
+        if is_remote && self.pod.is_none() {
+            changes
+                .extend(self.namespaces.iter().map(|it| catalog::watch(store, &pods::name_of(it))));
+        }
         loop {
             let rows = self.read(store).await;
             let mut placement = Placement::default();
+            placement.bound_to = self.pod.as_ref().map(|pod| pod.bound_to.clone());
             let mut border = Border::default();
             for (name, row) in &rows {
-                let range = row.usable_range(name)?;
+                let range =
+                    if self.pod.is_some() { row.own_range(name)? } else { row.usable_range(name)? };
+                if range == COMMON && is_remote {
+                    check_not_moving_to_pods(store, name).await?;
+                }
                 if range != COMMON {
                     border.isolated = Some(
                         self.sole_namespace()
@@ -101,11 +125,14 @@ impl Home {
                 if *self.range.get_or_init(|| range) != range {
                     return Err(NamespaceError::Moved(name.clone()));
                 }
-                border.grants.extend(row.grants.iter().filter_map(|grant| grant.calls()));
+                border.grants.extend(call_grants(name, row));
             }
             placement.neighbours = neighbours(store, &rows);
-            border.neighbours =
-                placement.neighbours.iter().map(|it| it.namespace.clone()).collect();
+            border.neighbours = placement
+                .neighbours
+                .iter()
+                .map(|it| app_namespace(&it.namespace).to_owned())
+                .collect();
             directory.set_border(border);
             self.placement.send_replace(placement);
             // Last, so that whoever has read from the view finds the placement known.
@@ -119,14 +146,7 @@ impl Home {
     async fn read(&self, store: &Space) -> Catalog {
         let mut rows = Catalog::new();
         for name in &self.namespaces {
-            let row = loop {
-                match catalog::get(store, name).await {
-                    Ok(row) => break row,
-                    // Outages of the store are reported elsewhere.
-                    Err(_) => store.world().sleep(RETRY_DELAY).await,
-                }
-            };
-            rows.insert(name.clone(), row);
+            rows.insert(name.clone(), read_row(store, name).await);
         }
         rows
     }
@@ -137,6 +157,35 @@ impl Home {
         }
         drop(self.lost.set(why));
     }
+}
+
+async fn read_row(store: &Space, name: &str) -> Namespace {
+    loop {
+        match catalog::get(store, name).await {
+            Ok(row) => return row,
+            // Outages of the store are reported elsewhere.
+            Err(_) => store.world().sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
+/// A sidecar with the cluster's secret must not write to the common range while its data is taken from there.
+async fn check_not_moving_to_pods(store: &Space, namespace: &str) -> Result<(), NamespaceError> {
+    let name = pods::name_of(namespace);
+    let row = read_row(store, &name).await;
+    if row.phase() == Phase::Creating || row.originals.is_some() {
+        return Err(NamespaceError::Creating(name));
+    }
+    Ok(())
+}
+
+/// The grants of calls in the `row` of `name`. Other callers are known by their certificates, and its own by their apps' namespace.
+fn call_grants(name: &str, row: &Namespace) -> Vec<CallGrant> {
+    let mut grants = Vec::from_iter(row.grants.iter().filter_map(|grant| grant.calls()));
+    for grant in grants.iter_mut().filter(|grant| grant.callers == name) {
+        grant.callers = app_namespace(name).to_owned();
+    }
+    grants
 }
 
 /// The namespaces that have granted calls to those of `rows`.
@@ -158,6 +207,17 @@ fn neighbours(store: &Space, rows: &Catalog) -> Vec<Neighbour> {
 }
 
 impl Node {
+    /// As [`Node::open`], for apps in `namespaces`: one that is isolated, or any number that are not.
+    pub fn open_in(
+        namespaces: &[&str],
+        settings: NodeSettings,
+        environment: Environment,
+        world: Arc<dyn World>,
+        on_shutdown: OnShutdown,
+    ) -> Arc<Self> {
+        Self::open_at(Home::new(namespaces), settings, environment, world, on_shutdown)
+    }
+
     /// Finds the range of this process, and follows the grants of its namespaces from now on.
     pub(crate) async fn follow_home(&self) -> Result<(), NamespaceError> {
         let Ok(Some(space)) = self.engines.durable() else { return Ok(()) };
@@ -165,8 +225,9 @@ impl Node {
         let following = Arc::clone(home);
         let directory = Arc::clone(&self.directory);
         let store = space.whole();
+        let is_remote = matches!(self.settings.data, DataLocation::Host(_));
         self.spawn_until_closed("namespace", async move {
-            let Err(why) = following.follow(&store, &directory).await;
+            let Err(why) = following.follow(&store, &directory, is_remote).await;
             following.lose(why);
         });
         let has_reached_store = space.hold() != Hold::Unknown;
@@ -184,7 +245,6 @@ impl Node {
     pub(crate) async fn place_standby(&self, host: &outrigger_server::Host) -> Option<()> {
         use outrigger_engine_postgres::read_as_standby;
         use outrigger_keyspace::Record;
-        use outrigger_namespaces::tables::Namespace;
         use outrigger_server::scoping::{Scoping, Undecided};
 
         let is_waiting = |it: &Arc<Scoping>| it.applies() == Err(Undecided::StoreUnreached);
@@ -208,10 +268,35 @@ impl Node {
     }
 
     /// Refuses an app that does not belong into the range of this process.
-    pub(crate) async fn check_home(&self, namespace: &str) -> Result<(), NamespaceError> {
+    pub(crate) async fn check_home(
+        &self,
+        namespace: &str,
+        app_id: &str,
+    ) -> Result<(), NamespaceError> {
         let namespace = namespace_or_default(namespace);
         let home = &self.engines.home;
         let Ok(Some(space)) = self.engines.durable() else { return Ok(()) };
+        if let Some(pod) = &home.pod {
+            let own = app_namespace(&pod.bound_to);
+            return if own == namespace {
+                Ok(())
+            } else {
+                Err(NamespaceError::Bound(own.to_owned()))
+            };
+        }
+        // The store refuses such an app too, but only once it registers, and without ending it.
+        if matches!(self.settings.data, DataLocation::Host(_))
+            && space.hold() != Hold::Unknown
+            && home.placement.borrow().isolation == Isolation::Shared
+        {
+            let store = space.whole();
+            let checking = pods::check_not_among_pods(&store, AppName::new(namespace, app_id));
+            let checked =
+                within(&*self.world, Deadline::after(&*self.world, KNOWN_WITHIN), checking);
+            if let Ok(Err(refusal @ NamespaceError::AmongPods { .. })) = checked.await {
+                return Err(refusal);
+            }
+        }
         if home.namespaces.contains(namespace) {
             return Ok(());
         }

@@ -344,7 +344,7 @@ impl Node {
         when_taken: WhenTaken,
     ) -> Result<Arc<Sidecar>, Failure> {
         self.notice(check::token_findings(&self.environment, &settings).iter().map(Notice::from));
-        Box::pin(self.check_home(&settings.namespace)).await?;
+        Box::pin(self.check_home(&settings.namespace, &settings.id)).await?;
         let sidecar = Sidecar::start(self, settings, when_taken).await?;
         #[cfg(feature = "postgres")]
         Box::pin(self.place_standby(sidecar.host())).await;

@@ -15,10 +15,11 @@
 use super::PROTOCOL;
 use aws_lc_rs::{hmac, signature::Ed25519KeyPair};
 use outrigger_kernel::Wall;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519, PublicKeyData};
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     client::verify_server_name,
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName},
     server::{ParsedCertificate, WebPkiClientVerifier},
     version::TLS13,
@@ -31,12 +32,12 @@ pub const SERVER_NAME: &str = "cluster.outrigger.internal";
 pub const RUNTIME_NAME: &str = "runtime.outrigger.internal";
 
 /// The roots of a secret: the purpose for which each key is derived, and its common name.
-const NODE_ROOT: (&str, &str) = ("outrigger cluster root", "Outrigger cluster");
-const HOST_ROOT: (&str, &str) = ("outrigger cluster host root", "Outrigger cluster hosts");
+pub(super) const NODE_ROOT: (&str, &str) = ("outrigger cluster root", "Outrigger cluster");
+pub(super) const HOST_ROOT: (&str, &str) = ("outrigger cluster host root", "Outrigger cluster hosts");
 /// The last second that a certificate can name, in the year 9999.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
-type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
+pub(super) type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The credentials of a process in a cluster. `Debug` shows none of them.
 #[derive(Clone, PartialEq, Eq)]
@@ -73,12 +74,9 @@ impl HostKey {
     pub fn issue(secret: &str, subject: &str, expires: Wall) -> io::Result<Self> {
         let issue = || -> Fallible<Self> {
             let (host_root, issuer) = root(secret, HOST_ROOT)?;
-            let (key, mut own) = (KeyPair::generate_for(&PKCS_ED25519)?, leaf(&[RUNTIME_NAME])?);
-            own.distinguished_name.push(DnType::CommonName, subject);
-            own.not_after =
-                own.not_before + Duration::from_secs((expires.0 / 1_000).min(SECONDS_MAX));
+            let key = KeyPair::generate_for(&PKCS_ED25519)?;
             Ok(Self {
-                certificate: own.signed_by(&key, &issuer)?.der().to_vec(),
+                certificate: host_leaf(subject, expires)?.signed_by(&key, &issuer)?.der().to_vec(),
                 key: key.serialize_der(),
                 node_root: root(secret, NODE_ROOT)?.0.to_vec(),
                 host_root: host_root.to_vec(),
@@ -112,12 +110,9 @@ impl Credentials {
         calls_hosts: bool,
     ) -> Fallible<(ClientConfig, ServerConfig)> {
         let Material { key, chain, node_roots, host_roots } = self.material()?;
-        let mut roots = RootCertStore::empty();
-        node_roots.into_iter().try_for_each(|root| roots.add(root))?;
-        let node_roots = Arc::new(roots.clone());
-        host_roots.into_iter().try_for_each(|root| roots.add(root))?;
-        let (roots, provider) =
-            (Arc::new(roots), Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+        let roots = trusting(node_roots.iter().chain(&host_roots))?;
+        let node_roots = trusting(&node_roots)?;
+        let provider = provider();
         let key = || PrivatePkcs8KeyDer::from(key.clone()).into();
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
@@ -129,6 +124,8 @@ impl Credentials {
                 WebPkiClientVerifier::builder_with_provider(roots, provider).build()?,
             )
             .with_single_cert(chain, key())?;
+        // A resumed session would outlive the certificate with which it began.
+        server.send_tls13_tickets = 0;
         client.alpn_protocols = vec![protocol.to_vec()];
         server.alpn_protocols = vec![protocol.to_vec()];
         Ok((client, server))
@@ -171,34 +168,83 @@ pub fn derive(secret: &str, purpose: &str) -> [u8; 32] {
 }
 
 /// What a process presents, and what it trusts.
-struct Material {
-    key: Vec<u8>,
-    chain: Vec<CertificateDer<'static>>,
+pub(super) struct Material {
+    pub(super) key: Vec<u8>,
+    pub(super) chain: Vec<CertificateDer<'static>>,
     node_roots: Vec<CertificateDer<'static>>,
     host_roots: Vec<CertificateDer<'static>>,
 }
 
 impl Material {
-    fn of_secrets(current: &str, previous: Option<&str>) -> Fallible<Self> {
-        let (node_root, mut issuer) = root(current, NODE_ROOT)?;
-        let (mut node_roots, mut host_roots) = (vec![node_root], vec![root(current, HOST_ROOT)?.0]);
-        let mut chain = Vec::new();
-        if let Some(previous) = previous {
-            let (node_root, previous_issuer) = root(previous, NODE_ROOT)?;
-            node_roots.push(node_root);
-            host_roots.push(root(previous, HOST_ROOT)?.0);
-            let (key, mut both) = (KeyPair::generate_for(&PKCS_ED25519)?, authority("Outrigger"));
-            both.not_before = rcgen::date_time_ymd(1970, 1, 1);
-            for root in [&issuer, &previous_issuer] {
-                chain.push(both.signed_by(&key, root)?.der().clone());
-            }
-            issuer = Issuer::new(both, key);
-        }
+    pub(super) fn of_secrets(current: &str, previous: Option<&str>) -> Fallible<Self> {
+        let nodes = Signing::new(current, previous, NODE_ROOT)?;
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
-        chain
-            .insert(0, leaf(&[SERVER_NAME, RUNTIME_NAME])?.signed_by(&key, &issuer)?.der().clone());
-        Ok(Self { key: key.serialize_der(), chain, node_roots, host_roots })
+        Ok(Self {
+            key: key.serialize_der(),
+            chain: nodes.chain(&leaf(&[SERVER_NAME, RUNTIME_NAME])?, &key)?,
+            node_roots: nodes.roots,
+            host_roots: Signing::new(current, previous, HOST_ROOT)?.roots,
+        })
     }
+}
+
+/// Signs for one kind of root: with the root itself, or while the secret changes, with a key that both roots have signed.
+pub(super) struct Signing {
+    pub(super) roots: Vec<CertificateDer<'static>>,
+    intermediates: Vec<CertificateDer<'static>>,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl Signing {
+    pub(super) fn new(current: &str, previous: Option<&str>, kind: (&str, &str)) -> Fallible<Self> {
+        let (current_root, issuer) = root(current, kind)?;
+        let Some(previous) = previous else {
+            return Ok(Self { roots: vec![current_root], intermediates: Vec::new(), issuer });
+        };
+        let (previous_root, previous_issuer) = root(previous, kind)?;
+        let key = KeyPair::generate_for(&PKCS_ED25519)?;
+        let mut both = authority("Outrigger");
+        both.not_before = rcgen::date_time_ymd(1970, 1, 1);
+        Ok(Self {
+            roots: vec![current_root, previous_root],
+            intermediates: vec![
+                both.signed_by(&key, &issuer)?.into(),
+                both.signed_by(&key, &previous_issuer)?.into(),
+            ],
+            issuer: Issuer::new(both, key),
+        })
+    }
+
+    pub(super) fn chain(
+        &self,
+        leaf: &CertificateParams,
+        key: &impl PublicKeyData,
+    ) -> Fallible<Vec<CertificateDer<'static>>> {
+        let mut chain = self.intermediates.clone();
+        chain.insert(0, leaf.signed_by(key, &self.issuer)?.into());
+        Ok(chain)
+    }
+}
+
+pub(super) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+}
+
+pub(super) fn trusting(
+    roots: impl IntoIterator<Item = impl AsRef<[u8]>>,
+) -> Fallible<Arc<RootCertStore>> {
+    let mut store = RootCertStore::empty();
+    for root in roots {
+        store.add(CertificateDer::from(root.as_ref()))?;
+    }
+    Ok(Arc::new(store))
+}
+
+pub(super) fn host_leaf(subject: &str, expires: Wall) -> Fallible<CertificateParams> {
+    let mut own = leaf(&[RUNTIME_NAME])?;
+    own.distinguished_name.push(DnType::CommonName, subject);
+    own.not_after = own.not_before + Duration::from_secs((expires.0 / 1_000).min(SECONDS_MAX));
+    Ok(own)
 }
 
 fn root(
@@ -228,6 +274,7 @@ fn leaf(names: &[&str]) -> Fallible<CertificateParams> {
 #[cfg(test)]
 mod tests {
     use super::{Credentials, HostKey, RUNTIME_NAME, SERVER_NAME, is_node};
+    use crate::tls::{Renewable, enrolment::{NewKey, Signer}};
     use outrigger_kernel::Wall;
     use rustls::{ClientConfig, ServerConfig};
     use std::sync::Arc;
@@ -280,6 +327,33 @@ mod tests {
         assert_eq!(at_node(&host("one", u64::MAX), &south).await, None);
         assert_eq!(calls(&node, &south).await, Some(true));
         assert_eq!(calls(&host("one", u64::MAX), &south).await, Some(false));
+    }
+
+    #[tokio::test]
+    async fn a_renewal_changes_whom_the_same_settings_meet() {
+        let NewKey { key, request } = NewKey::generate().unwrap();
+        let issue = |current, previous, expires| {
+            Signer::new(current, previous).unwrap().sign(&request, "pod", Wall(expires)).unwrap()
+        };
+        let own = Renewable::new(&key, &issue("old", None, u64::MAX)).unwrap();
+        let (client, server) = own.configs().unwrap();
+        for (issued, accepted_by) in [
+            (issue("old", None, u64::MAX), &["old"][..]),
+            (issue("old", None, 1_000), &[]),
+            (issue("new", Some("old"), u64::MAX), &["old", "new"]),
+            (issue("new", None, u64::MAX), &["new"]),
+        ] {
+            own.replace(&key, &issued).unwrap();
+            for name in ["old", "new"] {
+                let expected = accepted_by.contains(&name).then_some(false);
+                let (_, node) = secret(name, None).for_calls().unwrap();
+                let (caller, callee) = host(name, u64::MAX).for_calls().unwrap();
+                assert_eq!(meet(client.clone(), node, SERVER_NAME).await, expected);
+                assert_eq!(meet(client.clone(), callee, RUNTIME_NAME).await, expected);
+                assert_eq!(meet(caller, server.clone(), RUNTIME_NAME).await, expected);
+            }
+        }
+        assert_eq!(meet(client, server, SERVER_NAME).await, None);
     }
 
     #[tokio::test]

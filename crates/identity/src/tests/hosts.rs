@@ -159,3 +159,22 @@ async fn hosts_without_a_name_are_revoked_together() {
     let of_app = fixture.authority.token("default", "shop").await.unwrap();
     fixture.join(of_app.secret(), "default", "shop").await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_pods_of_a_namespace_share_one_entry_until_it_is_revoked() {
+    let fixture = Fixture::new("public").await;
+    let list = fixture.list();
+    let (first, second) = tokio::join!(list.of_pods("live"), list.of_pods("live"));
+    let first = first.unwrap();
+    assert_eq!(first, second.unwrap());
+    assert_eq!(first.namespace(), Some("live"));
+    assert_ne!(list.of_pods("liv").await.unwrap().id, first.id);
+    assert!(list.issue(&first.name, HOUR).await.is_err());
+
+    list.revoke(&first.name, None).await.unwrap();
+    let next = list.of_pods("live").await.unwrap();
+    fixture.pass(HOUR * 24 * 8);
+    list.of_pods("trial").await.unwrap();
+    assert!(list.all().await.unwrap().iter().all(|entry| entry.credential != first));
+    assert!(list.check(&first).await.is_err() && list.check(&next).await.is_ok());
+}

@@ -189,6 +189,10 @@ impl Node {
         let configured: Vec<_> = self.sidecars().iter().map(configured).collect();
         let on = configured.iter().any(|mtls| mtls.enabled == Some(true));
         let chosen = settings.source != IdentitySource::Unset;
+        // With the certificate of a pod, all calls have mutual TLS already.
+        if self.settings.pod.is_some() && !chosen {
+            return Ok(None);
+        }
         if !settings.enabled.unwrap_or(on || chosen) {
             return Ok(None);
         }

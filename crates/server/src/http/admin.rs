@@ -9,7 +9,7 @@ use crate::{
 };
 use http::HeaderMap;
 use outrigger_kernel::BoxFuture;
-use std::fmt;
+use std::{fmt, io, sync::Arc};
 
 /// The token that operators' routes need. Its `Debug` form does not show it.
 #[derive(Clone)]
@@ -44,6 +44,12 @@ impl fmt::Debug for AdminToken {
 #[derive(Clone, Copy, Debug)]
 pub struct OperatorTokens(pub for<'a> fn(&'a Exchange<'a>, &'a str) -> BoxFuture<'a, bool>);
 
+/// Another system that knows who the operators are. An `Arc<dyn OperatorReview>` is a [part](crate::HostState::part) of a host.
+pub trait OperatorReview: Send + Sync {
+    /// The name of the operator who has `token`, or why the token is not accepted.
+    fn operator<'a>(&'a self, token: &'a str) -> BoxFuture<'a, io::Result<String>>;
+}
+
 /// A [part](crate::HostState::part) of a host: records the name and the target of a request that acts with the admin token.
 #[derive(Clone, Copy, Debug)]
 pub struct AdminAudit(pub for<'a> fn(&'a Host, &'a str, String) -> BoxFuture<'a, ()>);
@@ -62,26 +68,43 @@ impl AdminAudit {
 /// Refuses a request that needs an operator's token and has none. Records one that changes something with the admin token.
 pub(super) async fn admit(x: &Exchange<'_>) -> Result<(), Fault> {
     if let Err(fault) = authorize(x) {
-        return if Box::pin(has_operator_token(x)).await { Ok(()) } else { Err(fault) };
+        return Box::pin(admit_other_token(x, fault)).await;
     }
     if matches!(x.matched.route.access, Access::Admin | Access::Owner)
         && !x.parts.method.is_safe()
         && let Some(AdminAudit(record)) = AdminAudit::of(x.host, &x.parts.headers)
     {
-        let separator = if x.query.0.is_empty() { "" } else { "?" };
-        let target = format!("{} {}{separator}{}", x.parts.method, x.path, x.query.0);
-        record(x.host, x.matched.route.name, target).await;
+        record(x.host, x.matched.route.name, target_of(x)).await;
     }
     Ok(())
 }
 
-/// Whether the request carries the stored token of an operator.
-async fn has_operator_token(x: &Exchange<'_>) -> bool {
+fn target_of(x: &Exchange<'_>) -> String {
+    let separator = if x.query.0.is_empty() { "" } else { "?" };
+    format!("{} {}{separator}{}", x.parts.method, x.path, x.query.0)
+}
+
+/// Admits a request with the stored token of an operator, or with a token that passes the review. Others get `fault`.
+async fn admit_other_token(x: &Exchange<'_>, fault: Fault) -> Result<(), Fault> {
     let given = x.parts.headers.get(names::ADMIN_TOKEN).and_then(|given| given.to_str().ok());
-    match x.host.part::<OperatorTokens>().get().zip(given) {
-        Some((OperatorTokens(opens), given)) => opens(x, given).await,
-        None => false,
+    let Some(given) = given.filter(|given| !given.is_empty()) else { return Err(fault) };
+    if let Some(OperatorTokens(opens)) = x.host.part::<OperatorTokens>().get()
+        && opens(x, given).await
+    {
+        return Ok(());
     }
+    let Some(review) = x.host.part::<Arc<dyn OperatorReview>>().get() else { return Err(fault) };
+    let name = x.matched.route.name;
+    let operator = review.operator(given).await.map_err(|why| {
+        Fault::new(&catalogue::ADMIN_TOKEN, format!("{name} needs an operator's token: {why}"))
+    })?;
+    if !x.parts.method.is_safe()
+        && let Some(AdminAudit(record)) = x.host.part::<AdminAudit>().get()
+    {
+        // The name comes first, since the trail shortens long entries.
+        record(x.host, name, format!("{operator}: {}", target_of(x))).await;
+    }
+    Ok(())
 }
 
 /// Refuses a request that needs the admin token and does not carry it.

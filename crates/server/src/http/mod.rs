@@ -19,7 +19,7 @@ pub mod query;
 pub mod route;
 pub mod typed;
 
-pub use admin::{AdminAudit, AdminToken, OperatorTokens};
+pub use admin::{AdminAudit, AdminToken, OperatorReview, OperatorTokens};
 pub use call::Call;
 pub use message::{ErrorCode, Query, Reply, data, empty, reply, set_header};
 pub(crate) use message::{clean, read};

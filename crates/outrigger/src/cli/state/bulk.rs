@@ -37,13 +37,14 @@ pub(super) async fn with_node<T>(
     let launch = launch::one_app(&layers, &context.environment, &[])?;
     // An unreachable external system must not be replaced by the embedded store.
     let settings = NodeSettings::read(&layers, &context.environment, ComponentsMode::Real)?;
-    let node = Node::open_in(
+    let node = Node::open_enrolled(
         &[&launch.apps[0].settings.namespace],
         settings,
         context.environment,
         context.world,
         Arc::new(|_, _| {}),
-    );
+    )
+    .await?;
     node.open_store().await?;
     let done = work(&node, &launch.apps[0].settings).await;
     node.close_store(GRACE).await;

@@ -1,0 +1,121 @@
+//! What a node asks the API server about a token. Nothing is cached, so a deleted pod or role counts at once.
+
+use super::messages::Denial;
+#[cfg(feature = "kubernetes")]
+use outrigger_connectors::kubernetes::ApiServer;
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_kubernetes::{
+    names::DAPR_INJECTOR,
+    review::{self, ACCESS_REVIEWS, OPERATOR_AUDIENCE, Refusal, ReviewedPod, TOKEN_REVIEWS},
+};
+use serde_json::Value;
+use std::{io, sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
+
+/// The limits of concurrent reviews. They are separate, since any app can send its sidecar tokens to review.
+const POD_REVIEWS_MAX: usize = 32;
+const OPERATOR_REVIEWS_MAX: usize = 4;
+/// Includes the wait for a turn.
+const REVIEW_TIMEOUT: Duration = Duration::from_secs(8);
+const WEBHOOKS: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
+
+pub(super) struct Reviews {
+    api: ApiServer,
+    pods: Semaphore,
+    operators: Semaphore,
+    world: Arc<dyn World>,
+}
+
+impl Reviews {
+    pub(super) fn new(world: &Arc<dyn World>) -> io::Result<Self> {
+        Ok(Self {
+            api: ApiServer::find(world)?,
+            pods: Semaphore::new(POD_REVIEWS_MAX),
+            operators: Semaphore::new(OPERATOR_REVIEWS_MAX),
+            world: Arc::clone(world),
+        })
+    }
+
+    /// The living pod of a served namespace that has `token`, and its app id.
+    pub(super) async fn pod(&self, token: &str) -> Result<(ReviewedPod, String), Denial> {
+        let reviewing = async {
+            let response = self.create(TOKEN_REVIEWS, review::token_review(token)).await?;
+            let pod = review::reviewed_pod(&response)?;
+            let path = format!("/api/v1/namespaces/{}", pod.namespace);
+            let object = self.get(&format!("{path}/pods/{}", pod.name)).await?;
+            let app_id = pod.app_id(object.as_ref())?;
+            let namespace = self.get(&path).await?.unwrap_or_default();
+            let has_dapr = self.get(&format!("{WEBHOOKS}/{DAPR_INJECTOR}")).await?.is_some();
+            if !review::is_served(&namespace, has_dapr) {
+                return Err(Denial::from(Refusal::NotServed(pod.namespace)));
+            }
+            Ok((pod, app_id))
+        };
+        self.in_turn(&self.pods, Box::pin(reviewing)).await
+    }
+
+    /// The name of the user who has `token`, and is an operator of `namespace`.
+    pub(super) async fn operator(&self, token: &str, namespace: String) -> Result<String, Denial> {
+        let reviewing = async {
+            let question = review::token_review_for(token, &[OPERATOR_AUDIENCE]);
+            let mut response = self.create(TOKEN_REVIEWS, question).await?;
+            if review::reviewed_user(&response).is_err() {
+                // A person's token comes from an identity provider, and is meant for the API server.
+                response = self.create(TOKEN_REVIEWS, review::token_review_for(token, &[])).await?;
+            }
+            let user = review::reviewed_user(&response)?;
+            let verdict =
+                self.create(ACCESS_REVIEWS, review::operator_review(user, &namespace)).await?;
+            let user = user["username"].as_str().unwrap_or_default().to_owned();
+            if verdict["status"]["allowed"] == true {
+                return Ok(user);
+            }
+            Err(Denial::from(Refusal::NoOperator { user, namespace }))
+        };
+        self.in_turn(&self.operators, Box::pin(reviewing)).await
+    }
+
+    async fn in_turn<T: Send>(
+        &self,
+        turns: &Semaphore,
+        reviewing: impl Future<Output = Result<T, Denial>> + Send,
+    ) -> Result<T, Denial> {
+        let waiting = async {
+            let _turn = turns.acquire().await;
+            reviewing.await
+        };
+        let done = within(&*self.world, Deadline::after(&*self.world, REVIEW_TIMEOUT), waiting);
+        done.await.map_err(|_| api_failed(io::ErrorKind::TimedOut.into()))?
+    }
+
+    async fn get(&self, path: &str) -> Result<Option<Value>, Denial> {
+        Box::pin(self.api.get(path)).await.map_err(api_failed)
+    }
+
+    async fn create(&self, path: &str, object: Value) -> Result<Value, Denial> {
+        Box::pin(self.api.create(path, &object)).await.map_err(api_failed)
+    }
+}
+
+fn api_failed(error: io::Error) -> Denial {
+    Denial::Unavailable(format!("the store cannot ask the API server: {error}"))
+}
+
+/// A build without the client cannot have one.
+#[cfg(not(feature = "kubernetes"))]
+struct ApiServer(std::convert::Infallible);
+
+#[cfg(not(feature = "kubernetes"))]
+impl ApiServer {
+    fn find(_: &Arc<dyn World>) -> io::Result<Self> {
+        Err(io::Error::other("this binary was built without the feature kubernetes"))
+    }
+
+    async fn get(&self, _: &str) -> io::Result<Option<Value>> {
+        match self.0 {}
+    }
+
+    async fn create(&self, _: &str, _: &Value) -> io::Result<Value> {
+        match self.0 {}
+    }
+}
