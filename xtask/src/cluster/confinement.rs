@@ -19,7 +19,9 @@ pub(super) const INSIDE: &str = "inside";
 pub(super) const FIRST_STAGE: &str = "unshare";
 
 /// The namespaces of one simulated machine, as options of `unshare` and `nsenter`.
-const MACHINE: [&str; 5] = ["--mount", "--pid", "--net", "--uts", "--ipc"];
+///
+/// A node stays in the cgroup of whoever has started it. runc fails unless that is the root of the node's cgroup namespace.
+const MACHINE: [&str; 6] = ["--mount", "--pid", "--net", "--uts", "--ipc", "--cgroup"];
 const ID_MAPS: [&str; 2] = ["gid_map", "uid_map"];
 
 /// Creates the namespaces, and returns when the control plane runs in them.
@@ -79,7 +81,7 @@ fn is_confining(map: &str) -> bool {
 /// Creates the other namespaces. Only a program that starts after the ids were mapped has the capabilities for it.
 pub(super) fn become_control_plane() -> Result<()> {
     let mut unshare = Command::new("unshare");
-    Err(add_machine(unshare.arg("--cgroup"), &[control_plane::STAGE]).exec().into())
+    Err(add_machine(&mut unshare, &[control_plane::STAGE]).exec().into())
 }
 
 /// Completes a command line that ends in `unshare`, so that `stage` is the first process of a simulated machine.
@@ -94,7 +96,7 @@ fn add_stage<'a>(command: &'a mut Command, stage: &[&str]) -> &'a mut Command {
 /// Runs `stage` in all namespaces of the control plane.
 pub(super) fn run_inside(stage: &[&str]) -> Result<()> {
     let mut nsenter = without_environment("nsenter");
-    nsenter.arg(target()?).args(["--user", "--cgroup"]).args(MACHINE);
+    nsenter.arg(target()?).arg("--user").args(MACHINE);
     shell::run(add_stage(&mut nsenter, stage))
 }
 
