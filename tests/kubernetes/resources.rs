@@ -201,6 +201,38 @@ fn a_pod_gets_its_configuration_its_scopes_and_its_own_rights() -> Result<()> {
     })
 }
 
+#[test]
+fn the_pods_of_an_app_never_keep_their_actors_in_two_stores() -> Result<()> {
+    let namespace = Namespace::with_default_components("actors")?;
+    let mut shop = app("shop", &[]);
+    shop["spec"]["template"]["spec"]["containers"][0]["env"] =
+        json!([{ "name": "ACTORS", "value": r#"{"entities":["cart"]}"# }]);
+    namespace.apply(shop)?;
+    let first = namespace.ready_pod("app=shop")?;
+    until("an actor to run", || {
+        ensure!(first.sidecar().post("/v1.0/actors/cart/1/method/add", &json!({}))?.status == 200);
+        Ok(())
+    })?;
+    namespace.apply(component(
+        "carts",
+        "state.outrigger",
+        json!([{ "name": "actorStateStore", "value": true }]),
+    ))?;
+    status(&namespace, "component/carts", "NotLoaded", "0/1")?;
+    let scale =
+        |replicas: &str| namespace.kubectl(&["scale", "deployment/shop", "--replicas", replicas]);
+    scale("2")?;
+    assert!(
+        status(&namespace, "component/carts", "NotLoaded", "0/2")?
+            .contains("scale the app to zero")
+    );
+    assert_eq!(namespace.pods("app=shop")?.iter().filter(|it| it.is_ready()).count(), 1);
+    scale("0")?;
+    status(&namespace, "component/carts", "Loaded", "0/0")?;
+    scale("1")?;
+    save(&namespace.ready_pod("app=shop")?, "carts")
+}
+
 /// Starts the apps `shop` and `mail`, and returns the pod of the first.
 fn start_shop(namespace: &Namespace) -> Result<Pod> {
     for object in [secret("login", PASSWORD), echo("red"), store(), app("mail", &[])] {

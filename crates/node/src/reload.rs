@@ -9,6 +9,7 @@
 
 mod fed;
 pub(crate) mod handover;
+mod trial;
 mod unfinished;
 
 use super::{

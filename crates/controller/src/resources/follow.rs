@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     api::{self, Api, Kind, SECRET},
-    definitions::KINDS,
+    definitions::{KINDS, SUBSCRIPTION},
     gateways::Gateways,
     watch::{Selection, Watched, any_changed},
 };
@@ -32,9 +32,14 @@ pub(super) async fn run(resources: Arc<Resources>, gateways: Arc<Gateways>) {
             follower.kinds.insert(kind, context.api.watch(kind, Selection::default()));
         }
     }
-    for watched in follower.kinds.values() {
-        watched.synced().await;
+    for (kind, watched) in &follower.kinds {
+        if *kind != SUBSCRIPTION {
+            watched.synced().await;
+        }
     }
+    // To list Subscriptions, the API server may need a ready replica for their conversion.
+    resources.listed.notify_one();
+    follower.kinds[&SUBSCRIPTION].synced().await;
     let mut namespaces = context.namespaces.clone();
     let mut files = gateways.files();
     files.mark_changed();

@@ -10,6 +10,7 @@
 
 mod examine;
 mod follow;
+mod hold;
 pub(crate) mod last_good;
 mod replicas;
 mod stream;
@@ -38,7 +39,7 @@ use outrigger_kernel::{Deadline, within};
 use outrigger_kubernetes::feed;
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 /// How many sidecars are authenticated at a time. Each needs a connection to the API server for that.
 const REVIEWS_MAX: usize = 8;
@@ -56,6 +57,8 @@ pub(crate) struct Resources {
     sidecars: tally::Sidecars,
     replicas: replicas::Replicas,
     reviews: Semaphore,
+    /// Notified once, when the replica may become ready.
+    pub(crate) listed: Notify,
 }
 
 /// Starts to watch the resources, and to write their status.
@@ -72,9 +75,14 @@ pub(crate) fn start(
         standings: watch::Sender::new(Vec::new()),
         sidecars: tally::Sidecars::default(),
         reviews: Semaphore::new(REVIEWS_MAX),
+        listed: Notify::new(),
     });
-    resources.spawn("resources", follow::run(Arc::clone(&resources), gateways));
-    resources.spawn("status of resources", writer::run(Arc::clone(&resources)));
+    resources.spawn("resources", follow::run(Arc::clone(&resources), Arc::clone(&gateways)));
+    resources.spawn("status of resources", writer::run(Arc::clone(&resources), gateways));
+    resources.spawn(
+        "contact with the API server",
+        stream::end_all_while_cut_off(Arc::clone(&resources)),
+    );
     resources
 }
 
@@ -91,10 +99,6 @@ impl Resources {
 
     /// Refuses what the loader refuses. What may come later, such as a Secret or a pluggable component, only gets a warning.
     pub(crate) async fn validate(&self, object: &Value) -> Verdict {
-        // An invalid resource must still get rid of its finalizers.
-        if !object["metadata"]["deletionTimestamp"].is_null() {
-            return Verdict::default();
-        }
         let examined = Examined::new(&document(object), self.check);
         let mut warnings = examined.warnings.clone();
         warnings.extend(examined.unsupported.clone());

@@ -5,7 +5,7 @@ use super::{
     view::{Subscriber, View},
 };
 use crate::{
-    api::{ApiError, Kind},
+    api::{ApiError, Kind, NAMESPACE},
     server::Body,
 };
 use bytes::Bytes;
@@ -31,6 +31,10 @@ const HELLO_BYTES_MAX: usize = 4096;
 const QUEUED_LINES_MAX: usize = 16;
 /// A stream ends after one to two times this, so that the pod has to prove itself again and the replicas even out.
 const LIFETIME: Duration = Duration::from_secs(1800);
+
+/// How often the API server is probed, and after how many failures in a row this replica counts as cut off.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const FAILED_PROBES_MAX: u32 = 3;
 
 /// Why a request is not served.
 #[derive(Debug, thiserror::Error)]
@@ -117,7 +121,7 @@ async fn run(
     let context = &resources.context;
     let world = &*context.world;
     let lifetime = LIFETIME + Duration::from_secs(world.random() % LIFETIME.as_secs());
-    let replaced = resources.sidecars.join(&subscriber);
+    let dismissed = resources.sidecars.join(&subscriber);
     context.metrics.feeds.inc();
     let receiving = async {
         loop {
@@ -130,11 +134,25 @@ async fn run(
     tokio::select! {
         error = receiving => tracing::debug!(%error, pod = subscriber.pod, "a feed has ended"),
         _ = send(&resources, &subscriber, sender) => {}
-        () = replaced.cancelled() => {}
+        () = dismissed.cancelled() => {}
         () = world.sleep(lifetime) => {}
     }
     context.metrics.feeds.dec();
     resources.sidecars.leave(&subscriber);
+}
+
+/// A replica without the API server sees no changes, so it lets its sidecars look for one that does. It cannot admit them again meanwhile.
+pub(super) async fn end_all_while_cut_off(resources: Arc<Resources>) {
+    let context = &resources.context;
+    let mut failures = 0;
+    loop {
+        context.world.sleep(PROBE_INTERVAL).await;
+        let probe = context.api.get(NAMESPACE, "", &context.settings.namespace).await;
+        failures = if probe.is_ok() { 0 } else { failures + 1 };
+        if failures >= FAILED_PROBES_MAX {
+            resources.sidecars.dismiss_all();
+        }
+    }
 }
 
 /// Sends changes for as long as the namespace is served. A slow sidecar skips views, so nothing piles up for it.

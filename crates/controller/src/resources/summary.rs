@@ -1,6 +1,7 @@
 //! The status of a resource, from its standing and its tally.
 
 use super::{
+    hold,
     tally::Tally,
     tracked::{Standing, Unresolved},
 };
@@ -57,8 +58,10 @@ impl Summary {
             Readiness::Pending(why.to_string())
         } else if let Some((reason, why)) = &unresolved {
             failed(*reason, why)
-        } else if let Some(why) = &tally.refusal {
+        } else if let Some(why) = tally.objection.as_ref().or(tally.refusal.as_ref()) {
             failed("NotLoaded", why)
+        } else if !hold::apps(&standing.object, &tally.id).is_empty() {
+            Readiness::Pending("it is still held for a pod that could not switch to it".to_owned())
         } else if tally.loaded < tally.total {
             Readiness::Pending(
                 tally.wait.clone().unwrap_or_else(|| "sidecars are loading it".to_owned()),

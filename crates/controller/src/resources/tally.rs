@@ -29,6 +29,12 @@ pub(super) struct Tally {
     pub(super) wait: Option<String>,
     /// The reason of the first pod that has refused the version.
     pub(super) refusal: Option<String>,
+    /// The apps with a sidecar that objects to the version.
+    pub(super) objectors: BTreeSet<String>,
+    /// The reason of the first of those sidecars. The refusals of others may only follow from it.
+    pub(super) objection: Option<String>,
+    /// Those that have not reported on the version yet.
+    pub(super) silent: u32,
 }
 
 impl Tally {
@@ -38,8 +44,13 @@ impl Tally {
         if other.id == self.id {
             self.loaded += other.loaded;
             self.waiting += other.waiting;
+            self.silent += other.silent;
+            self.objectors.extend(other.objectors.iter().cloned());
+            self.objection = self.objection.iter().chain(&other.objection).min().cloned();
             self.wait = self.wait.iter().chain(&other.wait).min().cloned();
             self.refusal = self.refusal.iter().chain(&other.refusal).min().cloned();
+        } else {
+            self.silent += other.total;
         }
     }
 
@@ -48,6 +59,7 @@ impl Tally {
         self.total += 1;
         let has_version = listed.entry.versions.first().is_some_and(|it| it.is_for(subscriber));
         if !has_version || report.revision < listed.since {
+            self.silent += u32::from(has_version);
             return;
         }
         let message = |verb: &str, why: &str| {
@@ -58,6 +70,10 @@ impl Tally {
         };
         if let Some(why) = report.refusals.get(&listed.entry.key) {
             self.refusal.get_or_insert_with(|| message("", why));
+            if report.objections.contains(&listed.entry.key) {
+                self.objectors.insert(subscriber.app_id.clone());
+                self.objection.get_or_insert_with(|| message("", why));
+            }
         } else if let Some(why) = &report.waits {
             self.waiting += 1;
             self.wait.get_or_insert_with(|| message(" cannot start", why));
@@ -71,7 +87,7 @@ impl Tally {
 struct Sidecar {
     subscriber: Arc<Subscriber>,
     report: Arc<Report>,
-    replaced: CancellationToken,
+    dismissed: CancellationToken,
 }
 
 #[derive(Default)]
@@ -91,16 +107,16 @@ struct State {
 impl Sidecars {
     /// Adds a sidecar. A pod has one feed, so the result is cancelled when it opens another.
     pub(super) fn join(&self, subscriber: &Arc<Subscriber>) -> CancellationToken {
-        let replaced = CancellationToken::new();
+        let dismissed = CancellationToken::new();
         let sidecar = Sidecar {
             subscriber: Arc::clone(subscriber),
             report: Arc::default(),
-            replaced: replaced.clone(),
+            dismissed: dismissed.clone(),
         };
         if let Some(former) = self.change().connected.insert(place(subscriber), sidecar) {
-            former.replaced.cancel();
+            former.dismissed.cancel();
         }
-        replaced
+        dismissed
     }
 
     pub(super) fn report(&self, subscriber: &Arc<Subscriber>, report: Report) {
@@ -114,6 +130,10 @@ impl Sidecars {
         if state.own(subscriber).is_some() {
             state.connected.remove(&place(subscriber));
         }
+    }
+
+    pub(super) fn dismiss_all(&self) {
+        self.state().connected.values().for_each(|it| it.dismissed.cancel());
     }
 
     pub(super) fn tallies(&self, views: &Views) -> Arc<Tallies> {

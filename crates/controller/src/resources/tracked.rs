@@ -6,7 +6,7 @@
 use super::{
     Check, document,
     examine::{self, Examined},
-    last_good,
+    hold, last_good,
     view::{Audience, Entry, Offered},
 };
 use crate::api::{self, Kind};
@@ -194,6 +194,10 @@ impl Tracked {
             generation: self.current.generation,
             problem,
             is_optional: self.current.is_optional,
+            held_for: versions
+                .first()
+                .map(|it| hold::apps(&self.object, &it.id))
+                .unwrap_or_default(),
         };
         Entry { key, audience, head: feed::line(&Frame::Item(item)), versions, revocation }
     }

@@ -3,7 +3,7 @@
 use super::{
     Resources,
     examine::Examined,
-    last_good,
+    hold, last_good,
     summary::{Readiness, Summary},
     tally::{Tallies, Tally},
     tracked::Standing,
@@ -12,6 +12,7 @@ use super::{
 use crate::{
     api::{self, ApiError},
     context::Context,
+    gateways::Gateways,
     status::{self, EventType},
 };
 use futures_util::{StreamExt, stream};
@@ -24,19 +25,21 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(20);
 /// The pause before a write that has failed is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the Event of a lasting error is recorded again, since Kubernetes deletes Events after an hour.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
 const CONCURRENT_WRITES: usize = 4;
 /// The default components that a resource can name.
 const NAMED_DEFAULTS: [&str; 2] = ["pubsub", "secretstore"];
 
-pub(super) async fn run(resources: Arc<Resources>) {
+pub(super) async fn run(resources: Arc<Resources>, gateways: Arc<Gateways>) {
     loop {
-        lead(&resources).await;
+        lead(&resources, &gateways).await;
         resources.context.world.sleep(ROUND_INTERVAL).await;
     }
 }
 
 /// Writes for as long as this replica holds the Lease.
-async fn lead(resources: &Resources) {
+async fn lead(resources: &Resources, gateways: &Gateways) {
     let context = &*resources.context;
     let world = &*context.world;
     let settled = Deadline::after(world, RECONNECTED_WITHIN);
@@ -60,10 +63,27 @@ async fn lead(resources: &Resources) {
         let Some(views) = resources.views.borrow().clone() else { continue };
         let mut tallies = Vec::from_iter(responses.into_iter().flatten().map(Arc::new));
         tallies.push(resources.sidecars.tallies(&views));
+        gateways.set_refusals(refusals_of_gateways(&tallies));
         let sees_all = patience.is_none() && settled.expired(world.mono());
         let round = Round { context, views: &views, tallies: &tallies, sees_all };
         records = round.write_all(&standings, records).await;
     }
+}
+
+/// Why pods do not run the files of their Gateway, by namespace and app id.
+fn refusals_of_gateways(tallies: &[Arc<Tallies>]) -> BTreeMap<(String, String), String> {
+    let prefix = outrigger_kubernetes::feed::key("Gateway", "");
+    let mut refusals = BTreeMap::new();
+    for (namespace, own) in tallies.iter().flat_map(|it| it.iter()) {
+        for (key, tally) in own {
+            if let Some(app_id) = key.strip_prefix(&prefix)
+                && let Some(why) = tally.refusal.as_ref().or(tally.wait.as_ref())
+            {
+                refusals.insert((namespace.clone(), app_id.to_owned()), why.clone());
+            }
+        }
+    }
+    refusals
 }
 
 /// What the writer remembers of one resource.
@@ -77,6 +97,7 @@ pub(super) struct Record {
     kept: Option<(i64, Arc<Value>)>,
     /// The generation and the message of the last Event.
     announced: Option<(i64, String)>,
+    reminder: Option<Deadline>,
     /// The generation that a sidecar has refused. It does not become good just because that pod ends.
     refused: Option<i64>,
     paused_until: Option<Deadline>,
@@ -163,6 +184,18 @@ impl Round<'_> {
         if is_paused || !context.is_leader() {
             return Ok(());
         }
+        // Without an offered version, as while a Secret is being read, the reports say nothing about the hold.
+        if standing.newest.is_some() {
+            let is_complete = self.sees_all && is_steady && summary.tally.silent == 0;
+            let held = hold::annotation(object, &summary.tally, is_complete);
+            unless_gone(
+                last_good::annotate(&context.api, *kind, object, hold::ANNOTATION, &held).await,
+            )?;
+        }
+        if record.reminder.take_if(|it| it.expired(context.world.mono())).is_some() {
+            record.announced = None;
+            record.written = None;
+        }
         let is_due = record.written.as_ref().is_none_or(|(written, compared)| {
             let has_failed = matches!(summary.readiness, Readiness::Failed { .. })
                 && written.readiness != summary.readiness;
@@ -221,6 +254,8 @@ impl Round<'_> {
         let announcement = Some((summary.generation, message.clone()));
         if record.announced != announcement {
             record.announced = announcement;
+            record.reminder = (severity == EventType::Warning)
+                .then(|| Deadline::after(&*self.context.world, REMINDER_INTERVAL));
             status::event(self.context, &standing.object, severity, reason, &message).await;
         }
     }

@@ -95,6 +95,9 @@ pub struct Item {
     pub problem: Option<String>,
     /// Whether a sidecar may start without it.
     pub is_optional: bool,
+    /// The apps that must not switch to the newest version, since one of their sidecars [objects](Report::objections).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held_for: Vec<String>,
 }
 
 /// The content of a resource at one time. It is applied as a whole.
@@ -140,6 +143,9 @@ pub struct Report {
     pub revision: u64,
     /// Why it has not loaded the newest version, by key.
     pub refusals: BTreeMap<String, String>,
+    /// Those of the keys whose version is refused for a reason that a new pod would not see, such as queued work.
+    #[serde(default)]
+    pub objections: Vec<String>,
     /// Why it cannot start. It has loaded nothing then.
     pub waits: Option<String>,
 }

@@ -15,7 +15,7 @@ impl Builder<'_> {
         endpoint: &outrigger_resources::HttpEndpoint,
     ) -> Result<(), Failure> {
         self.require_answers(&wanted([], [endpoint]), &endpoint.origin)?;
-        let env = |name: &str| self.env(name);
+        let env = |name: &str| self.referred_variable(name);
         let secrets =
             |store: &str, name: &str, key: &str| self.secret(&endpoint.origin, store, name, key);
         let name = &endpoint.head.name;

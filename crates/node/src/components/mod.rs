@@ -342,7 +342,7 @@ impl Builder<'_> {
 
     fn resolve(&mut self, component: &Component) -> Result<BTreeMap<String, String>, Failure> {
         self.require_answers(&references::wanted([component], []), &component.origin)?;
-        let env = |name: &str| self.env(name);
+        let env = |name: &str| self.referred_variable(name);
         let secrets =
             |store: &str, name: &str, key: &str| self.secret(&component.origin, store, name, key);
         let (mut values, issues) = outrigger_resources::resolve(component, &secrets, &env);
@@ -353,7 +353,7 @@ impl Builder<'_> {
             let bytes = bytes.try_into().unwrap_or_default();
             uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
         };
-        let pod = env("POD_NAME");
+        let pod = self.env("POD_NAME");
         let templates = Templates {
             app_id: &self.app.id,
             namespace: &self.app.namespace,

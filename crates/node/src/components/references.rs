@@ -221,6 +221,15 @@ impl Builder<'_> {
         Ok(value)
     }
 
+    /// The value of an `envRef`, which often comes from a Secret too.
+    pub(super) fn referred_variable(&self, name: &str) -> Option<String> {
+        let value = self.env(name)?;
+        if let Some(feed) = self.node.feed() {
+            feed.hide(&value);
+        }
+        Some(value)
+    }
+
     fn fetched_secret(&self, store: &str, name: &str, key: &str) -> Result<String, String> {
         let found = self.fetched.answers.get(&(store.to_owned(), name.to_owned()));
         let secret =

@@ -35,7 +35,10 @@ use tokio::sync::watch;
 
 /// The kind in the key of a default component, which has no files.
 const DEFAULT: &str = "Default";
-const COMPONENT: &str = "Component";
+pub(crate) const COMPONENT: &str = "Component";
+pub(crate) const GATEWAY: &str = "Gateway";
+/// The codes of a change that would work, but must not replace what is running.
+const OBJECTIONS: [&str; 2] = [crate::reload::handover::POSTPONED, "OUTR-0040"];
 /// Where Kubernetes mounts the pod's own credentials, unless the pod does without.
 const ACCOUNT_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 /// How many refusals are reported with their reasons.
@@ -67,6 +70,30 @@ pub(crate) struct Rejection {
     pub(crate) key: Option<String>,
     /// One line, without secret values.
     pub(crate) reason: String,
+    pub(crate) cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// Each pod can find this out for itself.
+    Failure,
+    /// Only a pod with the former version can tell, so the controller holds the change for the whole app.
+    Objection,
+    /// The change applies after a fixed time.
+    Delay,
+}
+
+impl Rejection {
+    pub(crate) fn of(key: &str, reason: impl Into<String>) -> Self {
+        Self { key: Some(key.to_owned()), reason: reason.into(), cause: Cause::Failure }
+    }
+
+    pub(crate) fn held(key: &str) -> Self {
+        Self::of(
+            key,
+            format!("another pod of this app cannot switch to the newest version of {key}"),
+        )
+    }
 }
 
 pub(crate) struct Feed {
@@ -208,21 +235,31 @@ impl Feed {
         let file = failure.location().and_then(|location| location.split(':').next());
         let key = file.and_then(|file| self.owner(Path::new(file))).map(|(key, _)| key);
         let issue = failure.into_issue(&Origin::file(&self.settings.folder));
-        Rejection { key, reason: format!("{} ({})", self.redact(&issue.message), issue.code) }
+        let cause =
+            if OBJECTIONS.contains(&issue.code) { Cause::Objection } else { Cause::Failure };
+        Rejection {
+            key,
+            cause,
+            reason: format!("{} ({})", self.redact(&issue.message), issue.code),
+        }
     }
 
     /// Tells the controller what has become of `received`.
     pub(crate) fn report(
         &self,
         received: &Received,
-        mut refusals: BTreeMap<String, String>,
+        refusals: BTreeMap<String, Rejection>,
         waits: Option<String>,
     ) {
-        refusals.values_mut().skip(REASONS_MAX).for_each(|reason| "see its log".clone_into(reason));
-        let report = Some((
-            received.connection,
-            Report { revision: received.set.revision, refusals, waits },
-        ));
+        let mut report = Report { revision: received.set.revision, waits, ..Report::default() };
+        for (key, Rejection { reason, cause, .. }) in refusals {
+            if cause == Cause::Objection {
+                report.objections.push(key.clone());
+            }
+            let has_room = report.refusals.len() < REASONS_MAX;
+            report.refusals.insert(key, if has_room { reason } else { "see its log".to_owned() });
+        }
+        let report = Some((received.connection, report));
         if *self.report.borrow() != report {
             self.report.send_replace(report);
         }
@@ -248,6 +285,10 @@ impl fmt::Debug for Feed {
     }
 }
 
+pub(crate) fn is_of_kind(key: &str, kind: &str) -> bool {
+    key.split('/').next() == Some(kind)
+}
+
 pub(crate) fn component_key(name: &str) -> String {
     feed::key(COMPONENT, name)
 }
@@ -255,9 +296,8 @@ pub(crate) fn component_key(name: &str) -> String {
 /// The components that are left out although the configuration allows them, each with the reason.
 pub(crate) fn left_out(components: &Components) -> impl Iterator<Item = Rejection> {
     let unwanted = components.left_out.iter().filter(|(_, why)| *why != crate::components::DENIED);
-    unwanted.map(|((kind, name), why)| Rejection {
-        key: Some(component_key(name)),
-        reason: format!("{name} ({kind}) is left out: {why}"),
+    unwanted.map(|((kind, name), why)| {
+        Rejection::of(&component_key(name), format!("{name} ({kind}) is left out: {why}"))
     })
 }
 

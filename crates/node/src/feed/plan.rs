@@ -4,7 +4,7 @@
 //! since they may need each other, and then alone. Each attempt is a whole reload, so what is in force has always passed all checks
 //! as a whole.
 
-use super::{COMPONENT, DEFAULT, Received, Rejection, Selection, component_key};
+use super::{COMPONENT, Cause, DEFAULT, Received, Rejection, Selection, component_key, is_of_kind};
 use outrigger_kubernetes::feed::Version;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,7 @@ pub(crate) struct Plan {
     /// The keys of all components that have been in force. No default component takes their place.
     declared: BTreeSet<String>,
     /// The changes that are to blame for a failure, with the reason.
-    refused: Vec<(Change, String)>,
+    refused: Vec<(Change, Rejection)>,
     /// The attempts that have failed since anything has changed.
     failed: Vec<Vec<Change>>,
 }
@@ -46,7 +46,8 @@ impl Plan {
         self.refused.retain(|(change, _)| wanted.contains(change));
     }
 
-    /// The changes to try together next. New ones come first, since an attempt can take seconds to fail.
+    /// The changes to try together next. An attempt can take seconds to fail, so the order is: all new changes, those
+    /// together with the refused ones, each new one alone, and each refused one alone.
     pub(crate) fn next_attempt(&self) -> Option<Vec<Change>> {
         let wanted = self.wanted();
         let new = Vec::from_iter(
@@ -80,7 +81,7 @@ impl Plan {
     pub(crate) fn succeed(&mut self, changes: &[Change]) {
         self.in_force = self.selection(changes);
         self.declared
-            .extend(self.in_force.keys().filter(|key| key.starts_with(COMPONENT)).cloned());
+            .extend(self.in_force.keys().filter(|key| is_of_kind(key, COMPONENT)).cloned());
         self.aim_at(self.received.clone());
     }
 
@@ -91,17 +92,16 @@ impl Plan {
             .iter()
             .find(|it| changes.len() == 1 || rejection.key.as_ref() == Some(&it.key))?;
         // The reason of a change alone stands, so that two reasons do not take turns.
-        if self.reason(blamed).is_some_and(|known| changes.len() > 1 || *known == rejection.reason)
-        {
+        if self.reason(blamed).is_some_and(|known| changes.len() > 1 || known == rejection) {
             return None;
         }
         self.refused.retain(|(change, _)| change != blamed);
-        self.refused.push((blamed.clone(), rejection.reason.clone()));
+        self.refused.push((blamed.clone(), rejection.clone()));
         Some(blamed.key.clone())
     }
 
     /// Why resources are not as the controller wants them, by key.
-    pub(crate) fn refusals(&self) -> BTreeMap<String, String> {
+    pub(crate) fn refusals(&self) -> BTreeMap<String, Rejection> {
         let refusal = |all: &Vec<Change>| {
             let best = all.first()?;
             Some((best.key.clone(), self.reason(best)?.clone()))
@@ -109,17 +109,43 @@ impl Plan {
         self.wanted().iter().filter_map(refusal).collect()
     }
 
-    /// The key of a component whose newest generation is not in `selection`.
-    pub(crate) fn lagging_component(&self, selection: &Selection) -> Option<&String> {
-        let mut components =
-            self.received.as_ref()?.set.offers.iter().filter(|(key, _)| key.starts_with(COMPONENT));
-        let lagging = components.find(|(key, offer)| {
-            offer.item.problem.is_some() || offer.versions.first() != selection.get(*key)
+    /// The keys of the resources of `kind` whose newest generation is not in `selection`.
+    pub(crate) fn lagging<'a>(
+        &'a self,
+        kind: &'a str,
+        selection: &'a Selection,
+    ) -> impl Iterator<Item = &'a String> {
+        let offers = self.received.iter().flat_map(|it| &it.set.offers);
+        let lagging = offers.filter(move |(key, offer)| {
+            is_of_kind(key, kind)
+                && (offer.item.problem.is_some() || offer.versions.first() != selection.get(*key))
         });
         lagging.map(|(key, _)| key)
     }
 
-    fn reason(&self, change: &Change) -> Option<&String> {
+    /// Whether `change` has to wait for another sidecar of the app. One that objects itself has to keep trying.
+    pub(crate) fn is_held_by_others(&self, change: &Change, app_id: &str) -> bool {
+        let Some(offer) = self.received.as_ref().and_then(|it| it.set.offers.get(&change.key))
+        else {
+            return false;
+        };
+        offer.item.held_for.iter().any(|it| it == app_id)
+            && offer.versions.first() == change.version.as_ref()
+            && self.reason(change).is_none_or(|it| it.cause != Cause::Objection)
+    }
+
+    /// Whether `change` goes back to an earlier generation of the same object.
+    pub(crate) fn is_rollback(&self, change: &Change) -> bool {
+        change.version.as_ref().is_some_and(|it| self.is_older(&change.key, it))
+    }
+
+    fn is_older(&self, key: &str, version: &Version) -> bool {
+        self.in_force
+            .get(key)
+            .is_some_and(|own| own.uid == version.uid && own.generation > version.generation)
+    }
+
+    fn reason(&self, change: &Change) -> Option<&Rejection> {
         self.refused.iter().find(|(it, _)| it == change).map(|(_, reason)| reason)
     }
 
@@ -135,10 +161,8 @@ impl Plan {
             }
             let own = self.in_force.get(key);
             // The last good version can lag behind this sidecar, and going back might undo a restriction.
-            let is_outdated = |it: &Version| {
-                it.generation != offer.item.generation
-                    && own.is_some_and(|own| own.uid == it.uid && own.generation > it.generation)
-            };
+            let is_outdated =
+                |it: &Version| it.generation != offer.item.generation && self.is_older(key, it);
             let better =
                 offer.versions.iter().take_while(|it| Some(*it) != own && !is_outdated(it));
             wanted.push(Vec::from_iter(

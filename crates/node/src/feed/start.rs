@@ -40,8 +40,7 @@ pub(crate) async fn first_build(
         }
         let received = sets.borrow_and_update().clone();
         if let Some(received) = received {
-            let mut choice =
-                Choice { set: &received.set, skipped: BTreeMap::new(), refusals: BTreeMap::new() };
+            let mut choice = Choice::new(&received.set, &app.id);
             match starter.choose(&mut choice).await {
                 Ok(first) => return first,
                 Err(rejection) => waits = Some(rejection.reason),
@@ -115,7 +114,7 @@ impl Starter<'_> {
             if is_doubted(&key)
                 && let Err(why) = ping(&*self.node.world, Some(probe)).await
             {
-                return Some(Rejection { key: Some(key), reason: self.feed.redact(&why) });
+                return Some(Rejection::of(&key, self.feed.redact(&why)));
             }
         }
         None
@@ -128,10 +127,19 @@ struct Choice<'a> {
     /// How many versions have been given up, by key.
     skipped: BTreeMap<String, usize>,
     /// Why the newest was.
-    refusals: BTreeMap<String, String>,
+    refusals: BTreeMap<String, Rejection>,
 }
 
-impl Choice<'_> {
+impl<'a> Choice<'a> {
+    fn new(set: &'a Set, app_id: &String) -> Self {
+        let held = set.offers.iter().filter(|(_, offer)| offer.item.held_for.contains(app_id));
+        Self {
+            set,
+            skipped: held.map(|(key, _)| (key.clone(), 1)).collect(),
+            refusals: BTreeMap::new(),
+        }
+    }
+
     fn position(&self, key: &str) -> usize {
         self.skipped.get(key).copied().unwrap_or_default()
     }
@@ -142,9 +150,10 @@ impl Choice<'_> {
             if let Some(version) = offer.versions.get(self.position(key)) {
                 selection.insert(key.clone(), Arc::clone(version));
             } else if !offer.item.is_optional {
-                let reason =
-                    format!("{key}: {}", offer.item.problem.as_deref().unwrap_or_default());
-                return Err(Rejection { key: Some(key.clone()), reason });
+                return Err(match &offer.item.problem {
+                    Some(problem) => Rejection::of(key, format!("{key}: {problem}")),
+                    None => Rejection::held(key),
+                });
             }
         }
         Ok(selection)
@@ -160,7 +169,7 @@ impl Choice<'_> {
             .filter(|(key, offer)| self.position(key) + 1 < offer.versions.len());
         let mut keys = Vec::from_iter(with_older.map(|(key, _)| key.clone()));
         if let Some(key) = &rejection.key {
-            self.refusals.entry(key.clone()).or_insert_with(|| rejection.reason.clone());
+            self.refusals.entry(key.clone()).or_insert_with(|| rejection.clone());
             if keys.contains(key) {
                 keys = vec![key.clone()];
             }

@@ -100,10 +100,13 @@ impl Pod {
 fn offer(kind: &str, name: &str, specs: &[(i64, &Value)]) -> Offer {
     let version = |(generation, spec): &(i64, &Value)| {
         let mut document = json!({ "apiVersion": "dapr.io/v1alpha1", "kind": kind, "metadata": { "name": name }, "spec": spec });
-        let mut file = format!(".configurations/{name}");
+        let file = if kind == "Configuration" {
+            format!(".configurations/{name}")
+        } else {
+            format!("{name}.yaml")
+        };
         if kind == "Component" {
             document["auth"] = json!({ "secretStore": "kubernetes" });
-            file = format!("{name}.yaml");
         }
         let files = [(file, Content(document.to_string().into_bytes()))].into();
         Arc::new(Version { generation: *generation, files, ..Version::default() })
@@ -151,12 +154,38 @@ async fn a_broken_change_holds_up_no_other_and_leaves_the_last_version_running()
 }
 
 #[tokio::test]
-async fn a_sidecar_never_goes_back_to_an_older_last_good_version() {
+async fn a_sidecar_does_not_go_back_to_an_older_generation() {
     let memory = tempfile::tempdir().unwrap();
     let mut pod = Pod::start(memory.path(), &[]);
     pod.send(&[&component("a", &[(2, &store("true"))])]).await;
     pod.send(&[&component("a", &[(3, &store("perhaps")), (1, &store("false"))])]).await;
     assert_eq!(pod.generation("a"), 2);
+    pod.send(&[&component("a", &[(1, &store("false"))])]).await;
+    assert_eq!(pod.generation("a"), 2, "a replica that lags");
+}
+
+#[tokio::test]
+async fn a_new_pod_does_not_take_a_version_that_is_held_for_its_app() {
+    let memory = tempfile::tempdir().unwrap();
+    let mut pod = Pod::start(memory.path(), &[]);
+    let free = component("a", &[(2, &store("true")), (1, &store("false"))]);
+    let mut held = free.clone();
+    held.item.held_for = vec!["shop".to_owned()];
+    let without_former = Offer { versions: held.versions[..1].to_vec(), ..held.clone() };
+    assert!(pod.send(&[&without_former]).await.waits.is_some());
+    assert!(pod.send(&[&held]).await.objections.is_empty());
+    assert_eq!(pod.generation("a"), 1);
+    pod.send(&[&free]).await;
+    pod.until(|| pod.generation("a") == 2).await;
+}
+
+#[tokio::test]
+async fn a_deleted_policy_is_not_removed_at_the_first_attempt() {
+    let memory = tempfile::tempdir().unwrap();
+    let mut pod = Pod::start(memory.path(), &[]);
+    pod.send(&[&offer("WorkflowAccessPolicy", "p", &[(1, &json!({ "rules": [] }))])]).await;
+    assert_eq!(refused(&pod.send(&[]).await), ["WorkflowAccessPolicy/p"]);
+    pod.until(|| pod.node.local_hosts()[0].components.load().workflow_access.is_empty()).await;
 }
 
 #[tokio::test]

@@ -2,19 +2,19 @@
 
 use super::{
     Applied, Prepared, RETRY_INTERVAL, after_restart, commit, component_appeared, finish,
-    list_failure, prepare, sockets,
+    list_failure, sockets,
+    trial::{Delays, Trial},
 };
 use crate::{
     Node, Notice,
     feed::{
-        Feed, Received, Rejection, Staged, component_key, left_out,
+        Cause, Feed, GATEWAY, Received, Rejection, is_of_kind, left_out,
         plan::{Change, Plan},
     },
-    resources::Loaded,
 };
 use outrigger_resilience::Pauses;
+use outrigger_resources::Configuration;
 use outrigger_server::problems::Reported;
-use outrigger_state::api::factory::actor_store;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
@@ -29,12 +29,23 @@ const REFUSED: &str = "OUTR-0016";
 pub(super) fn start(node: &Arc<Node>, feed: &Arc<Feed>, known: Applied, follows: bool) {
     let plan = Plan::new(feed.staged().unwrap_or_default());
     feed.keep_copy(&plan.in_force);
-    let reloader = Reloader { feed: Arc::clone(feed), known, plan, follows, problem: None };
+    let reloader = Reloader {
+        feed: Arc::clone(feed),
+        started_with: known.configuration.clone(),
+        delays: Delays::new(),
+        known,
+        plan,
+        follows,
+        problem: None,
+    };
     node.spawn_until_closed("resource reload", reloader.run(Arc::downgrade(node)));
 }
 
 struct Reloader {
     feed: Arc<Feed>,
+    /// Some parts of a configuration apply only at the start.
+    started_with: Configuration,
+    delays: Delays,
     known: Applied,
     plan: Plan,
     /// Whether hot reload is on.
@@ -63,7 +74,8 @@ impl Reloader {
         }
     }
 
-    /// Applies all changes that can be applied.
+    /// Applies all changes that can be applied: first the new ones, then those that were refused before, and last a rebuild
+    /// without changes.
     async fn converge(&mut self, node: &Node, sets: &mut watch::Receiver<Option<Arc<Received>>>) {
         self.plan.aim_at(sets.borrow_and_update().clone());
         let mut is_rebuild_due = true;
@@ -87,7 +99,9 @@ impl Reloader {
                 {
                     return None;
                 }
-                Some(Box::pin(self.try_out(node, &changes)).await)
+                let Self { feed, known, plan, follows, delays, .. } = self;
+                let trial = Trial { node, feed, known, plan, changes: &changes, follows: *follows };
+                Some(Box::pin(trial.run(delays)).await)
             };
             let outcome = tokio::select! {
                 outcome = trial => outcome,
@@ -120,46 +134,6 @@ impl Reloader {
         sidecar.secrets().has_recovered(&*node.world, &sidecar.host().components.load_full()).await
     }
 
-    async fn try_out(&self, node: &Node, changes: &[Change]) -> Result<Prepared, Rejection> {
-        let Self { feed, known, plan, .. } = self;
-        if !self.follows && !changes.is_empty() {
-            return Err(Rejection {
-                key: None,
-                reason: "hot reload is off, so only new pods get this change".to_owned(),
-            });
-        }
-        let app = known.sidecar.settings();
-        let selection = plan.selection(changes);
-        let Staged { loaded, configuration, issues } =
-            feed.read(node, app, &selection).map_err(|it| feed.rejection(it))?;
-        // The store that the actors are meant to move to may be the one that is missing.
-        let store_of_actors =
-            |of: &Loaded| actor_store::name(&of.components(&app.id, &app.namespace)).to_owned();
-        let store = store_of_actors(&loaded);
-        if store != store_of_actors(&known.loaded)
-            && changes.iter().all(|it| it.key != component_key(&store))
-            && loaded.components(&app.id, &app.namespace).iter().any(|it| it.head.name == store)
-            && let Some(key) = plan.lagging_component(&selection)
-        {
-            return Err(Rejection {
-                key: None,
-                reason: format!("actors would move to the store {store} while {key} is not loaded"),
-            });
-        }
-        let prepared = prepare(node, known, loaded, configuration, issues)
-            .await
-            .map_err(|it| feed.rejection(it))?;
-        // As with a typo in its type: the component would be gone, where its last version works.
-        let working = known.sidecar.host().components.load_full();
-        let is_lost = |key: &String| {
-            changes.iter().any(|it| it.key == *key)
-                && working.registered.iter().any(|it| component_key(&it.name) == *key)
-        };
-        let lost =
-            left_out(&prepared.built.components).find(|it| it.key.as_ref().is_some_and(is_lost));
-        lost.map_or(Ok(prepared), Err)
-    }
-
     async fn apply(&mut self, node: &Node, prepared: Prepared, changes: &[Change]) {
         let describe = |it: &Change| {
             format!("{} {}", it.key, if it.version.is_some() { "applied" } else { "removed" })
@@ -187,7 +161,7 @@ impl Reloader {
             None => return,
         };
         Notice {
-            code: Some(REFUSED),
+            code: (rejection.cause != Cause::Delay).then_some(REFUSED),
             text: format!("{subject} not reloaded: {}", rejection.reason),
         }
         .log();
@@ -197,6 +171,9 @@ impl Reloader {
         let Some(received) = &self.plan.received else { return };
         let host = self.known.sidecar.host();
         let refused = self.plan.refusals();
+        if refused.values().all(|it| it.cause != Cause::Delay) {
+            self.delays.clear();
+        }
         if refused.is_empty() {
             self.problem = None;
         } else if self.problem.is_none() {
@@ -204,8 +181,19 @@ impl Reloader {
         }
         let components = host.components.load();
         let mut refusals =
-            BTreeMap::from_iter(left_out(&components).filter_map(|it| Some((it.key?, it.reason))));
+            BTreeMap::from_iter(left_out(&components).filter_map(|it| Some((it.key.clone()?, it))));
+        let later = after_restart(&self.started_with, &self.known.configuration);
+        if !later.is_empty() {
+            for key in self.plan.in_force.keys().filter(|key| is_of_kind(key, "Configuration")) {
+                refusals.insert(
+                    key.clone(),
+                    Rejection::of(key, format!("these parts need a restart: {later}")),
+                );
+            }
+        }
         refusals.extend(refused);
+        // A Gateway would count as broken whenever a guarded route changes.
+        refusals.retain(|key, it| it.cause != Cause::Delay || !is_of_kind(key, GATEWAY));
         self.feed.report(received, refusals, None);
     }
 }

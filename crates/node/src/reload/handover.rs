@@ -9,7 +9,7 @@ use outrigger_server::{Components, Host, Probe, Queue};
 use std::{sync::Arc, time::Duration};
 
 /// The code of a refusal that may end without a change of the files.
-pub(super) const POSTPONED: &str = "OUTR-0039";
+pub(crate) const POSTPONED: &str = "OUTR-0039";
 /// How long a system has to answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// How long a reload waits for a queue to run empty, and how often it looks.

@@ -113,6 +113,12 @@ impl Service {
     }
 }
 
+/// The name of the store that the app's actors keep until a restart, once they have needed one.
+#[must_use]
+pub fn store_in_use(host: &Host) -> Option<String> {
+    locked(&Service::of(host)?.store.0).clone().map(|(name, _)| name)
+}
+
 /// The keys of an actor in the app's store for actors.
 pub(super) fn open<'a>(
     host: &'a Host,

@@ -1,0 +1,147 @@
+//! Tries some changes of a [feed](crate::feed). Resources change one by one there, and pods start at any time, so it has rules
+//! that files do not need.
+
+use super::{Applied, GUARD_MISSING_FOR, Prepared, prepare, vanished_guards};
+use crate::{
+    Node,
+    feed::{
+        COMPONENT, Cause, Feed, GATEWAY, Rejection, Selection, Staged, component_key, is_of_kind,
+        left_out,
+        plan::{Change, Plan},
+    },
+    resources::Loaded,
+};
+use outrigger_kernel::Deadline;
+use outrigger_server::Components;
+use outrigger_state::api::factory::actor_store;
+use std::{collections::BTreeMap, time::Duration};
+
+const SAGA: &str = "Saga";
+/// For how long a replica of the controller may lag without noticing. After that, an older generation is from a restore of etcd.
+const STALE_FOR: Duration = Duration::from_secs(120);
+
+/// When each [delay](Cause::Delay) ends, by its reason.
+pub(super) type Delays = BTreeMap<String, Deadline>;
+
+pub(super) struct Trial<'a> {
+    pub(super) node: &'a Node,
+    pub(super) feed: &'a Feed,
+    pub(super) known: &'a Applied,
+    pub(super) plan: &'a Plan,
+    pub(super) changes: &'a [Change],
+    /// Whether hot reload is on.
+    pub(super) follows: bool,
+}
+
+impl Trial<'_> {
+    pub(super) async fn run(&self, delays: &mut Delays) -> Result<Prepared, Rejection> {
+        let Self { node, feed, known, .. } = *self;
+        let selection = self.plan.selection(self.changes);
+        for change in self.changes {
+            self.admit(change, &selection)?;
+        }
+        let Staged { loaded, configuration, issues } = feed
+            .read(node, known.sidecar.settings(), &selection)
+            .map_err(|it| feed.rejection(it))?;
+        self.delay(&loaded, delays)?;
+        let prepared = prepare(node, known, loaded, configuration, issues)
+            .await
+            .map_err(|it| feed.rejection(it))?;
+        let working = known.sidecar.host().components.load_full();
+        self.keep_components(&working, &prepared.built.components)?;
+        self.keep_actors(&working, &prepared.built.components, &selection)?;
+        Ok(prepared)
+    }
+
+    fn admit(&self, change: &Change, selection: &Selection) -> Result<(), Rejection> {
+        let Change { key, version } = change;
+        if !self.follows && !is_of_kind(key, GATEWAY) {
+            return Err(Rejection::of(key, "hot reload is off, so only new pods get this change"));
+        }
+        if self.plan.is_held_by_others(change, self.known.sidecar.app_id()) {
+            return Err(Rejection::held(key));
+        }
+        if version.is_none()
+            && is_of_kind(key, SAGA)
+            && let Some(heir) =
+                self.plan.lagging(SAGA, selection).find(|it| !selection.contains_key(*it))
+        {
+            return Err(Rejection::of(
+                key,
+                format!("it may have been renamed to {heir}, which is not loaded"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Holds back what may well be undone in a moment.
+    fn delay(&self, loaded: &Loaded, delays: &mut Delays) -> Result<(), Rejection> {
+        let world = &*self.node.world;
+        let guards = vanished_guards(&self.known.loaded, loaded).into_iter().map(|it| {
+            (
+                format!(
+                    "the protection {} stays for a moment, in case it is being replaced",
+                    it.head().name
+                ),
+                GUARD_MISSING_FOR,
+            )
+        });
+        let rollbacks = self.changes.iter().filter(|it| self.plan.is_rollback(it)).map(|it| {
+            (
+                format!("the controller has an older generation of {} than this sidecar", it.key),
+                STALE_FOR,
+            )
+        });
+        let mut outcome = Ok(());
+        for (reason, time) in guards.chain(rollbacks) {
+            let end = delays.entry(reason.clone()).or_insert_with(|| Deadline::after(world, time));
+            if !end.expired(world.mono()) {
+                outcome = Err(Rejection { key: None, reason, cause: Cause::Delay });
+            }
+        }
+        outcome
+    }
+
+    /// Refuses a change that leaves a working component out, as a typo in its type does.
+    fn keep_components(&self, working: &Components, new: &Components) -> Result<(), Rejection> {
+        let is_lost = |key: &String| {
+            self.touches(key) && working.registered.iter().any(|it| component_key(&it.name) == *key)
+        };
+        left_out(new).find(|it| it.key.as_ref().is_some_and(is_lost)).map_or(Ok(()), Err)
+    }
+
+    /// Refuses a change after which the app's actors could have their state in two stores.
+    fn keep_actors(
+        &self,
+        working: &Components,
+        new: &Components,
+        selection: &Selection,
+    ) -> Result<(), Rejection> {
+        let store = actor_store::among(new);
+        if new.registered.iter().all(|it| it.name != store) {
+            return Ok(());
+        }
+        if let Some(used) = outrigger_actors::api::store_in_use(self.known.sidecar.host())
+            && used != store
+        {
+            let reason = format!(
+                "its actors have their state in {used}; to move them to {store}, scale the app to zero until this resource is ready"
+            );
+            return Err(Rejection { key: None, reason, cause: Cause::Objection });
+        }
+        // The store that the actors are meant to get may be the one that is missing.
+        if store != actor_store::among(working)
+            && !self.touches(&component_key(store))
+            && let Some(key) = self.plan.lagging(COMPONENT, selection).next()
+        {
+            let reason =
+                format!("actors would move to the store {store} while {key} is not loaded");
+            return Err(Rejection { key: None, reason, cause: Cause::Failure });
+        }
+        Ok(())
+    }
+
+    fn touches(&self, key: &str) -> bool {
+        self.changes.iter().any(|it| it.key == key)
+    }
+}
