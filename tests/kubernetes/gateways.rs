@@ -52,8 +52,9 @@ fn a_gateway_serves_apps_and_services_and_follows_its_resources() -> Result<()> 
     assert_eq!(gateway["status"]["addresses"][0]["value"], scene.web.address.ip().to_string());
 
     scene.backends()?;
-    scene.certificates()?;
-    scene.policies()?;
+    scene.issue("the first certificate")?;
+    let certificate = scene.issue("a renewed certificate")?;
+    scene.policies(&certificate)?;
 
     assert_eq!(scene.edge.get(&format!("deployment/{NAME}"))?["metadata"]["generation"], 1);
     scene.edge.delete("gateway/main")?;
@@ -154,47 +155,34 @@ impl Scene {
         Ok(())
     }
 
-    fn certificates(&self) -> Result<()> {
-        for what in ["the first certificate", "a renewed certificate"] {
-            let folder = Folder::new("certificate")?;
-            servers::make_certificate(folder.path())?;
-            let [certificate, key] =
-                ["server.crt", "server.key"].map(|it| folder.join(it).display().to_string());
-            self.edge.apply(self.edge.kubectl(&[
-                "create",
-                "secret",
-                "tls",
-                "site",
-                "--cert",
-                &certificate,
-                "--key",
-                &key,
-                "--dry-run=client",
-                "-o",
-                "json",
-            ])?)?;
-            timed(what, || {
-                let output = Command::new("curl")
-                    .args([
-                        "-sSf",
-                        "-m",
-                        "20",
-                        "--noproxy",
-                        "*",
-                        "--cacert",
-                        &certificate,
-                        "--connect-to",
-                    ])
-                    .args([&format!("::{}:", self.web.address.ip()), "https://localhost/"])
-                    .output()?;
-                ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-                Ok(())
-            })?;
-        }
-        Ok(())
+    fn issue(&self, what: &str) -> Result<Folder> {
+        let folder = Folder::new("certificate")?;
+        servers::make_certificate(folder.path())?;
+        let [certificate, key] =
+            ["server.crt", "server.key"].map(|it| std::fs::read_to_string(folder.join(it)));
+        let data = json!({"tls.crt": certificate?, "tls.key": key?});
+        self.edge.apply(json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "site"}, "stringData": data}))?;
+        self.expect_tls(what, &folder)?;
+        Ok(folder)
     }
 
-    fn policies(&self) -> Result<()> {
+    fn expect_tls(&self, what: &str, certificate: &Folder) -> Result<()> {
+        timed(what, || {
+            let output = Command::new("curl")
+                .args(["-sSf", "-m", "20", "--noproxy", "*", "--cacert", "server.crt"])
+                .args([
+                    "--connect-to",
+                    &format!("::{}:", self.web.address.ip()),
+                    "https://localhost/",
+                ])
+                .current_dir(certificate.path())
+                .output()?;
+            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            Ok(())
+        })
+    }
+
+    fn policies(&self, certificate: &Folder) -> Result<()> {
         let edge = &self.edge;
         let policy =
             |spec: Value| edge.apply(object("outrigger.dev/v1", "RoutePolicy", "staff", &spec));
@@ -228,9 +216,14 @@ impl Scene {
         edge.wait("httproute/admin", |it| {
             has(&it["status"]["parents"][0], "Accepted", "UnsupportedValue")
         })?;
+        edge.kubectl(&["patch", "secret/site", "-p", r#"{"stringData": {"tls.key": "broken"}}"#])?;
+        edge.wait("gateway/main", |it| {
+            has(&it["status"]["listeners"][1], "ResolvedRefs", "InvalidCertificateRef")
+        })?;
         edge.delete(&format!("pod/{}", pod.name))?;
         assert_eq!(edge.ready_pod(PODS)?.port(80).get("/admin")?.status, 401);
         self.expect("a new pod", "/admin", key, 200)?;
+        self.expect_tls("the last good certificate", certificate)?;
 
         edge.delete("routepolicy/staff")?;
         self.expect("the deletion of a policy", "/admin", key, 500).map(drop)

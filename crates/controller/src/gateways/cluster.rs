@@ -1,6 +1,11 @@
 //! [`Cluster`]: the objects that a plan is made from.
 
-use crate::api::{self, DEPLOYMENT, Kind, items};
+pub(super) use crate::{
+    definitions::{COMPOSITION, ENDPOINT, POLICY},
+    services::WORKLOADS,
+};
+
+use crate::api::{self, Kind, items};
 use outrigger_kernel::Wall;
 use outrigger_kubernetes::{connection::Connection, names};
 use outrigger_resources::spellings;
@@ -18,17 +23,18 @@ pub(super) const GRPC_ROUTE: Kind = Kind::new(GROUP, "v1", "GRPCRoute", "grpcrou
 pub(super) const GRANT: Kind = Kind::new(GROUP, "v1beta1", "ReferenceGrant", "referencegrants");
 pub(super) const BACKEND_TLS: Kind =
     Kind::new(GROUP, "v1", "BackendTLSPolicy", "backendtlspolicies");
-pub(super) const POLICY: Kind = Kind::new("outrigger.dev", "v1", "RoutePolicy", "routepolicies");
-pub(super) const COMPOSITION: Kind =
-    Kind::new("outrigger.dev", "v1", "Composition", "compositions");
-pub(super) const ENDPOINT: Kind = Kind::new("dapr.io", "v1alpha1", "HTTPEndpoint", "httpendpoints");
 pub(super) const CONFIG_MAP: Kind = Kind::new("", "v1", "ConfigMap", "configmaps");
-pub(super) const STATEFUL_SET: Kind = Kind::new("apps", "v1", "StatefulSet", "statefulsets");
 pub(super) const BUDGET: Kind =
     Kind::new("policy", "v1", "PodDisruptionBudget", "poddisruptionbudgets");
 
 /// The label of what the controller makes for a Gateway. Its value is the gateway's app id.
 pub(super) const OWN_LABEL: &str = "outrigger.dev/gateway";
+
+/// The label of the Secrets with last good content.
+pub(super) const COPY_LABEL: &str = "outrigger.dev/last-good-copy";
+
+/// Why a pod does not run the newest files of its gateway, by namespace and app id.
+pub(super) type Refusals = BTreeMap<(String, String), String>;
 
 /// The identity of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,6 +81,10 @@ pub(super) struct Cluster {
     /// The namespaces that Outrigger serves.
     pub(super) served: BTreeSet<String>,
     pub(super) has_gateway_api: bool,
+    pub(super) refusals: Refusals,
+    /// Those of the controller's Deployment.
+    pub(super) own_namespace: String,
+    pub(super) own_name: String,
     pub(super) connection: Connection,
     pub(super) now: Wall,
 }
@@ -114,7 +124,7 @@ impl Cluster {
             spellings::switch(text(&annotations[names::ENABLED_ANNOTATION])).unwrap_or(false)
                 && annotations[names::APP_ID_LABEL].as_str().unwrap_or(api::name(workload)) == id
         };
-        let workloads = [DEPLOYMENT, STATEFUL_SET].map(|kind| self.in_namespace(kind, namespace));
+        let workloads = WORKLOADS.map(|kind| self.in_namespace(kind, namespace));
         workloads.into_iter().flatten().filter(is_app).map(|it| &it["spec"]["template"]).collect()
     }
 }

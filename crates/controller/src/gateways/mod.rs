@@ -22,9 +22,10 @@ mod watches;
 mod writer;
 
 use crate::context::Context;
+use cluster::Refusals;
 use compiler::Compiler;
 use outrigger_kernel::BoxFuture;
-use plan::{Kept, Write};
+use plan::Write;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use watches::Watches;
@@ -40,11 +41,13 @@ type FilesOfGateways = BTreeMap<(String, String), Arc<BTreeMap<String, Vec<u8>>>
 /// The running part of the controller.
 pub(crate) struct Gateways {
     files: watch::Sender<FilesOfGateways>,
+    refusals: watch::Sender<Refusals>,
 }
 
 /// Starts to follow the cluster.
 pub(crate) fn start(context: Arc<Context>) -> Arc<Gateways> {
-    let gateways = Arc::new(Gateways { files: watch::Sender::default() });
+    let gateways =
+        Arc::new(Gateways { files: watch::Sender::default(), refusals: watch::Sender::default() });
     let (writes, planned) = watch::channel(Arc::default());
     let spawn = |name, task: BoxFuture<'static, ()>| {
         let task = context.stopping.clone().run_until_cancelled_owned(task);
@@ -62,6 +65,13 @@ impl Gateways {
         self.files.subscribe()
     }
 
+    /// Takes what the pods of gateways report through the feed.
+    pub(crate) fn set_refusals(&self, refusals: Refusals) {
+        if *self.refusals.borrow() != refusals {
+            self.refusals.send_replace(refusals);
+        }
+    }
+
     async fn follow(
         self: Arc<Self>,
         context: Arc<Context>,
@@ -70,14 +80,14 @@ impl Gateways {
         let mut watches = Watches::start(&context).await;
         let mut root = context.root_changes();
         let mut idle_compiler = None;
-        let mut kept = Kept::default();
+        let mut refusals = self.refusals.subscribe();
         loop {
-            let cluster = watches.snapshot(&context).await;
+            let mut cluster = watches.snapshot(&context).await;
+            cluster.refusals.clone_from(&refusals.borrow_and_update());
             let mut compiler =
                 idle_compiler.take().unwrap_or_else(|| Compiler::new(&context.world));
-            let earlier = kept.clone();
             let planning = tokio::task::spawn_blocking(move || {
-                let plan = plan::plan(&cluster, &earlier, &mut compiler);
+                let plan = plan::plan(&cluster, &mut compiler);
                 compiler.end_round().map(|()| (plan, compiler))
             });
             let (plan, compiler) = match planning.await.unwrap_or_else(|panic| Err(panic.into())) {
@@ -94,12 +104,12 @@ impl Gateways {
                 continue;
             }
             watches.retain_referred(&plan.referred);
-            kept = plan.kept;
             self.publish(plan.files);
             writes.send_replace(Arc::new(plan.writes));
             tokio::select! {
                 () = watches.changed() => {}
                 Ok(()) = root.changed() => {}
+                Ok(()) = refusals.changed() => {}
             }
             context.world.sleep(DEBOUNCE).await;
         }

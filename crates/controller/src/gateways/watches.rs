@@ -1,11 +1,11 @@
 //! [`Watches`]: keeps the objects current that plans are made from.
 
 use super::cluster::{
-    BACKEND_TLS, BUDGET, CLASS, COMPOSITION, Cluster, ENDPOINT, GATEWAY, GRANT, GRPC_ROUTE,
-    HTTP_ROUTE, Key, OWN_LABEL, POLICY, STATEFUL_SET, pick,
+    BACKEND_TLS, BUDGET, CLASS, COMPOSITION, COPY_LABEL, Cluster, ENDPOINT, GATEWAY, GRANT,
+    GRPC_ROUTE, HTTP_ROUTE, Key, OWN_LABEL, POLICY, WORKLOADS, pick,
 };
 use crate::{
-    api::{DEPLOYMENT, Kind, NAMESPACE, SERVICE, items},
+    api::{Kind, NAMESPACE, SECRET, SERVICE, items},
     context::Context,
     namespaces::Namespaces,
     watch::{Selection, Watched, any_changed},
@@ -32,7 +32,14 @@ impl Watches {
             any_changed(kinds.values_mut()).await;
         }
         kinds.extend([GATEWAY, HTTP_ROUTE, GRPC_ROUTE, GRANT, BACKEND_TLS].map(whole));
-        kinds.extend([NAMESPACE, SERVICE, DEPLOYMENT, STATEFUL_SET, BUDGET, ENDPOINT].map(trimmed));
+        kinds.extend([NAMESPACE, SERVICE, BUDGET, ENDPOINT].map(trimmed));
+        kinds.extend(WORKLOADS.map(trimmed));
+        let copies = Selection {
+            namespace: Some(context.settings.namespace.clone()),
+            labels: Some(COPY_LABEL.to_owned()),
+            ..Selection::default()
+        };
+        kinds.insert(SECRET, context.api.watch(SECRET, copies));
         Self { kinds, referred: BTreeMap::new(), namespaces: context.namespaces.clone() }
     }
 
@@ -53,6 +60,9 @@ impl Watches {
             served: served.map(|it| it.name.clone()).collect(),
             objects,
             has_gateway_api: self.kinds[&CLASS].is_installed(),
+            refusals: BTreeMap::new(),
+            own_namespace: context.settings.namespace.clone(),
+            own_name: context.settings.name.clone(),
             connection: context.connection(),
             now: context.world.wall(),
         }

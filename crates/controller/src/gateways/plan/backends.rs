@@ -13,6 +13,7 @@ use crate::{
     },
 };
 use outrigger_gateway::resolved::Service;
+use outrigger_kubernetes::names::ENABLED_ANNOTATION;
 use serde_json::{Value, json};
 
 /// What follows an app's id in the name of the Service of its sidecars.
@@ -138,6 +139,13 @@ impl Planner<'_> {
             // It could name any other namespace's Service, or the gateway's own ports.
             return Err(Reason::InvalidKind
                 .because(format!("{key} is an ExternalName: use an HTTPEndpoint")));
+        }
+        if service["metadata"]["labels"][ENABLED_ANNOTATION] == "true"
+            && key.name.ends_with(SIDECARS_SUFFIX)
+        {
+            // As a plain Service it would lead to the whole API of Dapr's sidecars.
+            return Err(Reason::BackendNotFound
+                .because(format!("{key} is that of sidecars which Outrigger does not serve")));
         }
         let port = port_of(service, number).ok_or_else(|| {
             Reason::BackendNotFound.because(format!("{key} has no TCP port {number}"))

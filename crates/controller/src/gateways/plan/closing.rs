@@ -3,6 +3,7 @@
 
 use super::{
     Planner,
+    budget::Budget,
     gateway::Gateway,
     routes::{Route, files_of},
     status::Reason,
@@ -11,7 +12,7 @@ use crate::{
     api::items,
     gateways::{
         cluster::{POLICY, pick, text},
-        compiler::Bypass,
+        compiler::{Bypass, Mistake},
         documents::{self, Files},
     },
 };
@@ -25,6 +26,8 @@ const CLOSED: &str = "_closed";
 const LAST_RANK: &str = "~";
 /// After so many rounds of closing single paths, whole rules are closed.
 const NARROW_ROUNDS_MAX: usize = 8;
+/// So they are when the routes that close single paths have filled this room.
+const NARROW_BYTES_MAX: usize = 512 << 10;
 
 /// It makes a closed rule count as guarded, so that other spellings of its paths are refused too.
 pub(super) fn closing_policy() -> Files {
@@ -42,8 +45,12 @@ pub(super) fn closed(rule: &Value) -> Value {
     })
 }
 
+pub(super) fn is_closed(rule: &Value) -> bool {
+    rule["filters"][0]["extensionRef"]["name"] == CLOSED
+}
+
 /// Each match of the rules that ask for a policy, supported or not, with its rule. Null stands for all requests.
-fn guarded_matches(route: &Route) -> Vec<(&Value, &Value)> {
+pub(super) fn guarded_matches(route: &Route) -> Vec<(&Value, &Value)> {
     let mut found = Vec::new();
     for rule in &route.rules {
         let owners = items(&rule["backendRefs"]).iter().chain([rule]);
@@ -92,11 +99,15 @@ impl Planner<'_> {
 
     /// Closes the ways around policies for which files are refused: first only the guarded paths, at the hosts of the open rule. If
     /// that rule still wins, it is closed itself.
-    pub(super) fn close_bypasses(&mut self, gateway: &Gateway<'_>, routes: &mut Vec<Route>) {
+    pub(super) fn close_bypasses(
+        &mut self,
+        gateway: &Gateway<'_>,
+        routes: &mut Vec<Route>,
+    ) -> Result<(), Mistake> {
+        let mut budget = Budget::new(NARROW_BYTES_MAX);
         let mut tried = BTreeSet::new();
         for round in 0.. {
-            // Each route has been checked with the gateway's files, and routes cannot conflict.
-            let bypasses = self.compiler.check(&files_of(gateway, &*routes)).unwrap_or_default();
+            let bypasses = self.compiler.check(&files_of(gateway, &*routes))?;
             let mut has_changed = false;
             for Bypass { guarded, open, path } in bypasses {
                 let find = |path: &str| routes.iter().position(|it| it.path() == path);
@@ -106,15 +117,20 @@ impl Planner<'_> {
                 let why =
                     format!("it would serve {path} without the policy of {}", routes[guard].key);
                 self.report_dropped(&routes[rival], &why);
-                if round < NARROW_ROUNDS_MAX && tried.insert((guarded.clone(), open.clone())) {
-                    let mut block = Route {
-                        key: routes[guard].key.clone(),
-                        name: format!("{CLOSED}{}", routes.len()),
-                        rules: vec![closed(&pick(&routes[guard].rules[guarded.1], &["matches"]))],
-                        ..routes[rival].clone()
-                    };
-                    // Where the guarded rule is served too, it must win.
-                    LAST_RANK.clone_into(&mut block.resolved.rank);
+                let mut block = Route {
+                    key: routes[guard].key.clone(),
+                    name: format!("{CLOSED}{}", routes.len()),
+                    rules: vec![closed(&pick(&routes[guard].rules[guarded.1], &["matches"]))],
+                    resolved: Resolved::default(),
+                    needs: Files::new(),
+                    ..routes[rival].clone()
+                };
+                // Where the guarded rule is served too, it must win.
+                LAST_RANK.clone_into(&mut block.resolved.rank);
+                if round < NARROW_ROUNDS_MAX
+                    && tried.insert((guarded, open.clone()))
+                    && budget.take(block.files(gateway)).is_ok()
+                {
                     routes.push(block);
                     has_changed = true;
                 } else {
@@ -125,9 +141,10 @@ impl Planner<'_> {
                 }
             }
             if !has_changed {
-                return;
+                break;
             }
         }
+        Ok(())
     }
 
     fn report_dropped(&mut self, route: &Route, why: &str) {

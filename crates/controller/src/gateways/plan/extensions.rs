@@ -42,9 +42,10 @@ impl Planner<'_> {
         for (key, object) in cluster.all(POLICY) {
             let (mut files, refusal) = self.version_in_force(key, object, Self::check_policy);
             // A file that has become invalid keeps its last good content. One that is deleted does not.
-            if files.is_some()
-                || refusal.as_ref().is_some_and(|it| it.reason != Reason::FileNotFound)
-            {
+            let has_files =
+                files.iter().flat_map(Files::keys).any(|it| !documents::is_document(it));
+            let is_invalid = refusal.as_ref().is_some_and(|it| it.reason != Reason::FileNotFound);
+            if has_files || files.is_none() && is_invalid {
                 files = self.good_or_kept(object, POLICY.name, files);
             }
             self.report_extension(key, object, refusal, files.is_some());

@@ -59,15 +59,19 @@ impl Planner<'_> {
         let (settings, refusal) = self.choose_version(&mut gateway, of_class);
         self.add_listeners(&mut gateway);
         let files = self.routes(&mut gateway);
-        let mut obstacle = None;
+        let pods = (key.namespace.clone(), gateway.id.clone());
+        let of_pod = self.cluster.refusals.get(&pods).map(|why| Reason::Invalid.because(why));
+        let mut obstacle =
+            files.as_ref().err().map(|it| Reason::Invalid.because(it.to_string())).or(of_pod);
         if let Some(settings) = settings {
             let objects = workload::objects(&gateway, &settings, &self.cluster.connection);
-            obstacle = self.maintain(&gateway, objects).err();
+            obstacle = self.maintain(&gateway, objects).err().or(obstacle);
         }
         // The pods of a stranger's Deployment of this name must not get the keys.
         let deployment = Key::new(DEPLOYMENT, &key.namespace, &gateway.id);
         if self.cluster.get(&deployment).is_none() || self.owned(&gateway, DEPLOYMENT).is_some() {
-            self.plan.files.insert((key.namespace.clone(), gateway.id.clone()), files);
+            // Without files, pods keep those that they have.
+            self.plan.files.extend(files.ok().map(|it| (pods, it)));
         }
         self.report_gateway(&gateway, refusal.as_ref(), obstacle);
     }

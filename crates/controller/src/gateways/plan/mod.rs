@@ -10,18 +10,22 @@
 //! |---|---|
 //! | `gateway.rs`, `workload.rs`, `owned.rs` | a Gateway, what runs it, and how that is kept up to date |
 //! | `listeners.rs`, `attachment.rs` | its listeners, and which routes each takes |
-//! | `routes.rs`, `backends.rs`, `closing.rs` | what is served of a route |
+//! | `routes.rs`, `rules.rs`, `backends.rs`, `closing.rs`, `budget.rs` | what is served of a route |
 //! | `extensions.rs` | policies and compositions |
+//! | `copies.rs` | the last good content of Secrets and `ConfigMap`s |
 //! | `status.rs` | reasons and conditions |
 
 mod attachment;
 mod backends;
+mod budget;
 mod closing;
+mod copies;
 mod extensions;
 mod gateway;
 mod listeners;
 mod owned;
 mod routes;
+mod rules;
 mod status;
 mod workload;
 
@@ -44,9 +48,6 @@ const DEFAULT_CLASS: &str = "outrigger";
 /// The most Secrets and `ConfigMap`s of one namespace that are watched.
 const REFERRED_MAX: usize = 500;
 
-/// The last good content of Secrets and `ConfigMap`s, by the uid of the object that it is of or for, and by its use.
-pub(super) type Kept = BTreeMap<(String, &'static str), Files>;
-
 #[derive(Default)]
 pub(super) struct Plan {
     /// By namespace and app id.
@@ -54,8 +55,6 @@ pub(super) struct Plan {
     pub(super) writes: Vec<Write>,
     /// The Secrets and `ConfigMap`s that were looked for.
     pub(super) referred: BTreeSet<Key>,
-    /// For the next plan.
-    pub(super) kept: Kept,
 }
 
 #[derive(Debug)]
@@ -78,7 +77,6 @@ pub(super) enum Change {
 
 struct Planner<'a> {
     cluster: &'a Cluster,
-    earlier: &'a Kept,
     compiler: &'a mut Compiler,
     plan: Plan,
     /// The policies and compositions that are in force.
@@ -88,24 +86,27 @@ struct Planner<'a> {
     parents: BTreeMap<Key, BTreeMap<usize, Vec<Condition>>>,
     /// Whether all gateways that have checked a route found its current version valid.
     valid_routes: BTreeMap<Key, bool>,
+    /// The `data` of the Secrets with last good content.
+    copies: BTreeMap<Key, Value>,
 }
 
-pub(super) fn plan(cluster: &Cluster, earlier: &Kept, compiler: &mut Compiler) -> Plan {
+pub(super) fn plan(cluster: &Cluster, compiler: &mut Compiler) -> Plan {
     let mut planner = Planner {
         cluster,
-        earlier,
         compiler,
         plan: Plan::default(),
         policies: BTreeMap::new(),
         compositions: BTreeMap::new(),
         parents: BTreeMap::new(),
         valid_routes: BTreeMap::new(),
+        copies: BTreeMap::new(),
     };
     planner.classes();
     planner.extensions();
     for (key, gateway) in cluster.all(GATEWAY) {
         planner.gateway(key, gateway);
     }
+    planner.write_copies();
     planner.report_routes();
     planner.plan
 }
@@ -170,19 +171,6 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         Err(Reason::RefNotPermitted.because(format!("no ReferenceGrant lets {from} refer to {to}")))
-    }
-
-    /// `good`, or else what was good for this `purpose` of `object` in the plan before.
-    fn good_or_kept(
-        &mut self,
-        object: &Value,
-        purpose: &'static str,
-        good: Option<Files>,
-    ) -> Option<Files> {
-        let key = (text(&object["metadata"]["uid"]).to_owned(), purpose);
-        let files = good.or_else(|| self.earlier.get(&key).cloned())?;
-        self.plan.kept.insert(key, files.clone());
-        Some(files)
     }
 }
 

@@ -1,15 +1,17 @@
-//! The routes of one Gateway: which version of each is served, with all its names resolved.
+//! The routes of one Gateway: which version of each is served, and by which listeners.
 
 use super::{
     Planner,
-    closing::{closed, closing_policy},
+    budget::{self, Budget, GATEWAY_BYTES_MAX, size_of_files},
+    closing::{closing_policy, guarded_matches, is_closed},
     gateway::Gateway,
-    status::{Reason, Refusal, condition},
+    status::{Refusal, condition},
 };
 use crate::{
     api::items,
     gateways::{
-        cluster::{GATEWAY, GRPC_ROUTE, HTTP_ROUTE, Key, members, text},
+        cluster::{GATEWAY, GRPC_ROUTE, HTTP_ROUTE, Key, members},
+        compiler::Mistake,
         documents::{self, Files},
     },
     resources::last_good,
@@ -17,11 +19,11 @@ use crate::{
 };
 use outrigger_gateway::resolved::Resolved;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-/// What the routes of one gateway may fill, which leaves room in the feed for closed rules.
-const BYTES_MAX: usize = 4 << 20;
-const FILES_MAX: usize = 3_000;
 /// No listener can have this name.
 const NO_LISTENER: &str = "_none";
 
@@ -65,10 +67,13 @@ impl Route {
             &without_empty_fields(&spec),
         );
         files.extend(self.needs.clone());
+        if self.rules.iter().any(is_closed) {
+            files.extend(closing_policy());
+        }
         files
     }
 
-    fn note<T>(&mut self, result: Result<T, Refusal>) -> Option<T> {
+    pub(super) fn note<T>(&mut self, result: Result<T, Refusal>) -> Option<T> {
         if let Err(refusal) = &result {
             self.unresolved.get_or_insert_with(|| refusal.clone());
         }
@@ -77,7 +82,7 @@ impl Route {
 }
 
 /// In a file these look like the remains of a template, and are refused. In Kubernetes they mean the same as no field.
-fn without_empty_fields(object: &Value) -> Value {
+pub(super) fn without_empty_fields(object: &Value) -> Value {
     let filled = members(object)
         .filter(|(_, it)| !it.is_null() && !it.as_array().is_some_and(Vec::is_empty));
     filled.map(|(name, value)| (name.clone(), value.clone())).collect()
@@ -89,87 +94,116 @@ pub(super) fn files_of<'r>(
     routes: impl IntoIterator<Item = &'r Route>,
 ) -> Files {
     let mut files = gateway.files.clone();
-    files.extend(closing_policy());
     files.extend(routes.into_iter().flat_map(|it| it.files(gateway)));
     files
 }
 
-/// The files that a gateway has so far.
-#[derive(Default)]
-struct Budget {
-    paths: BTreeSet<String>,
-    bytes: usize,
+/// The current version of a route that concerns a gateway.
+struct Candidate<'a> {
+    route: Route,
+    object: &'a Value,
+    /// Those of its `parentRefs` that name the gateway, by their indexes.
+    parents: BTreeMap<usize, &'a Value>,
 }
 
-impl Budget {
-    fn take(&mut self, mut files: Files) -> Result<(), Refusal> {
-        files.retain(|path, _| !self.paths.contains(path));
-        let bytes = self.bytes + files.values().map(bytes::Bytes::len).sum::<usize>();
-        if bytes > BYTES_MAX || self.paths.len() + files.len() > FILES_MAX {
-            let why = format!(
-                "the Gateway is full: it takes {FILES_MAX} routes, policies and files, with {} MiB in all",
-                BYTES_MAX >> 20
-            );
-            return Err(Reason::UnsupportedValue.because(why));
-        }
-        self.bytes = bytes;
-        self.paths.extend(files.into_keys());
-        Ok(())
-    }
-}
-
-/// As the Gateway API breaks ties: by age, and then by namespace and name.
-fn rank(key: &Key, object: &Value) -> String {
-    format!("{} {}/{}", text(&object["metadata"]["creationTimestamp"]), key.namespace, key.name)
-}
-
-impl Planner<'_> {
+impl<'a> Planner<'a> {
     /// Returns all files of `gateway`.
-    pub(super) fn routes(&mut self, gateway: &mut Gateway<'_>) -> Files {
-        let cluster = self.cluster;
-        let mut candidates = Vec::new();
-        for (key, object) in cluster.all(HTTP_ROUTE).chain(cluster.all(GRPC_ROUTE)) {
-            let parents = items(&object["spec"]["parentRefs"]).iter().enumerate();
-            let parents = BTreeMap::from_iter(
-                parents.filter(|(_, it)| key.target(it, &[GATEWAY]).as_ref() == Some(gateway.key)),
-            );
-            if !parents.is_empty() {
-                candidates.push((key, object, parents));
-            }
-        }
-        candidates.sort_by_cached_key(|(key, object, _)| rank(key, object));
-        let mut budget = Budget::default();
+    pub(super) fn routes(&mut self, gateway: &mut Gateway<'_>) -> Result<Files, Mistake> {
+        // Each namespace gets an equal share of what the smaller ones have left.
+        let mut namespaces = Vec::from_iter(self.candidates(gateway).into_values());
+        namespaces.sort_by_cached_key(|all| {
+            let admitted = all.iter().map(|it| &it.route).filter(|it| !it.rules.is_empty());
+            Reverse(size_of_files(&files_of(gateway, admitted)))
+        });
+        let mut bytes_left = GATEWAY_BYTES_MAX;
         let mut routes = Vec::new();
-        for (key, object, parents) in candidates {
-            routes.extend(self.route(gateway, key, object, &parents, &mut budget));
+        while let Some(mut candidates) = namespaces.pop() {
+            candidates
+                .sort_by(|one, other| one.route.resolved.rank.cmp(&other.route.resolved.rank));
+            let share = bytes_left / (namespaces.len() + 1);
+            let mut budget = Budget::new(share);
+            let mut own = Vec::from_iter(
+                candidates.into_iter().filter_map(|it| self.route(gateway, it, &mut budget)),
+            );
+            let mut bytes = size_of_files(&own.iter().flat_map(|it| it.files(gateway)).collect());
+            // Closed rules may exceed the share by half. They cannot be left out, except together with the open ones.
+            if bytes > share + share / 2 {
+                own.iter_mut().for_each(|it| self.withdraw(it));
+                bytes = 0;
+            }
+            bytes_left -= bytes.min(share);
+            routes.extend(own);
         }
         if gateway.files.is_empty() {
-            return Files::new();
+            return Ok(Files::new());
         }
-        self.close_bypasses(gateway, &mut routes);
-        files_of(gateway, routes.iter().filter(|it| !it.listeners.is_empty()))
+        self.close_bypasses(gateway, &mut routes)?;
+        Ok(files_of(gateway, routes.iter().filter(|it| !it.listeners.is_empty())))
+    }
+
+    /// By namespace. A guarded route none of whose Gateways exists may have been meant for this one.
+    fn candidates(&self, gateway: &Gateway<'_>) -> BTreeMap<&'a str, Vec<Candidate<'a>>> {
+        let cluster = self.cluster;
+        let mut found = BTreeMap::<_, Vec<_>>::new();
+        for (key, object) in cluster.all(HTTP_ROUTE).chain(cluster.all(GRPC_ROUTE)) {
+            let all = items(&object["spec"]["parentRefs"]);
+            let target = |parent: &Value| key.target(parent, &[GATEWAY]);
+            let parents = BTreeMap::from_iter(
+                all.iter().enumerate().filter(|(_, it)| target(it).as_ref() == Some(gateway.key)),
+            );
+            let is_orphan =
+                all.iter().all(|it| target(it).is_some_and(|it| cluster.get(&it).is_none()));
+            if parents.is_empty() && !is_orphan {
+                continue;
+            }
+            let mut route = self.translate_route(gateway, key, object, &object["spec"]);
+            if !self.is_admitted(gateway, key) {
+                route.rules.clear();
+            }
+            if !is_orphan || !guarded_matches(&route).is_empty() {
+                found.entry(key.namespace.as_str()).or_default().push(Candidate {
+                    route,
+                    object,
+                    parents,
+                });
+            }
+        }
+        found
+    }
+
+    fn is_admitted(&self, gateway: &Gateway<'_>, route: &Key) -> bool {
+        gateway.listeners.iter().any(|it| self.admits(gateway, it, &route.namespace))
+    }
+
+    fn withdraw(&mut self, route: &mut Route) {
+        route.listeners.clear();
+        for (index, conditions) in self.parents.get_mut(&route.key).into_iter().flatten() {
+            if route.parents.contains(index) {
+                conditions.retain(|it| it.kind != "Accepted");
+                conditions.push(condition("Accepted", Some(&budget::exceeded())));
+            }
+        }
     }
 
     /// Also returns a route that has missed all listeners, since its policies still say what must not be open.
     fn route(
         &mut self,
         gateway: &mut Gateway<'_>,
-        key: &Key,
-        object: &Value,
-        parents: &BTreeMap<usize, &Value>,
+        candidate: Candidate<'_>,
         budget: &mut Budget,
     ) -> Option<Route> {
-        let mut route = self.translate_route(gateway, key, object, &object["spec"]);
+        let Candidate { mut route, object, parents } = candidate;
+        let key = &route.key.clone();
         let mut resolved_refs = condition("ResolvedRefs", route.unresolved.as_ref());
         if resolved_refs.holds {
             resolved_refs.message.clone_from(&route.advice);
         }
         let mut refusal = None;
-        if gateway.listeners.iter().any(|it| self.admits(gateway, it, &key.namespace)) {
+        if self.is_admitted(gateway, key) {
             refusal = self.fit(gateway, &route, budget).err();
-            *self.valid_routes.entry(key.clone()).or_insert(true) &= refusal.is_none();
-        } else {
-            route.rules.clear();
+            if !parents.is_empty() {
+                *self.valid_routes.entry(key.clone()).or_insert(true) &= refusal.is_none();
+            }
         }
         if let Some(refusal) = &mut refusal {
             let earlier = last_good::read(object)
@@ -182,7 +216,7 @@ impl Planner<'_> {
         }
         let spec = json!({"hostnames": route.hostnames, "rules": route.rules});
         let mut listeners = BTreeSet::new();
-        for (index, parent) in parents {
+        for (index, parent) in &parents {
             let attachment = self.attach(gateway, key, &spec, parent);
             listeners.extend(attachment.iter().flat_map(|it| &it.listeners).copied());
             let accepted = match (&attachment, &refusal) {
@@ -216,87 +250,8 @@ impl Planner<'_> {
     ) -> Result<(), Refusal> {
         // With all listeners, so that the document which pods get is not larger than the one that was checked.
         let listeners = gateway.listeners.iter().map(|it| it.name().to_owned()).collect();
-        let files = files_of(gateway, [&Route { listeners, ..route.clone() }]);
-        self.compiler.check(&files)?;
-        budget.take(files)
+        let route = Route { listeners, ..route.clone() };
+        self.compiler.check(&files_of(gateway, [&route]))?;
+        budget.take(route.files(gateway))
     }
-
-    fn translate_route(
-        &self,
-        gateway: &Gateway<'_>,
-        key: &Key,
-        object: &Value,
-        spec: &Value,
-    ) -> Route {
-        let is_local = key.namespace == gateway.key.namespace;
-        let mut route = Route {
-            key: key.clone(),
-            name: if is_local { key.name.clone() } else { key.qualified() },
-            listeners: BTreeSet::new(),
-            hostnames: spec["hostnames"].clone(),
-            rules: Vec::new(),
-            resolved: Resolved::default(),
-            needs: Files::new(),
-            unresolved: None,
-            advice: String::new(),
-            parents: Vec::new(),
-        };
-        route.resolved.rank = rank(key, object);
-        for rule in items(&spec["rules"]) {
-            let rule = self.translate_rule(gateway, &mut route, rule);
-            route.rules.push(rule);
-        }
-        route
-    }
-
-    /// The last good version is in an annotation, which no schema has checked. So this relies on no shape, and replaces each field
-    /// that can have a name in all its spellings, since the loader ignores case.
-    fn translate_rule(&self, gateway: &Gateway<'_>, route: &mut Route, rule: &Value) -> Value {
-        let mut filters = Vec::new();
-        let mut lacks_policy = false;
-        for filter in items(&rule["filters"]) {
-            let kind = text(&filter["type"]);
-            if kind.eq_ignore_ascii_case("ExtensionRef") {
-                let name = self.use_policy(gateway, route, &filter["extensionRef"]);
-                let name = route.note(name);
-                lacks_policy |= name.is_none();
-                filters.push(json!({"type": "ExtensionRef", "extensionRef": {"name": name}}));
-            } else if kind.eq_ignore_ascii_case("RequestMirror") {
-                let mut mirror = without(&filter["requestMirror"], &["backendRef"]);
-                let backend =
-                    self.backend(gateway, route, &filter["requestMirror"]["backendRef"], false);
-                let Some(backend) = route.note(backend) else { continue };
-                mirror["backendRef"] = backend;
-                filters.push(json!({"type": "RequestMirror", "requestMirror": mirror}));
-            } else {
-                let mut filter = without(filter, &["type"]);
-                filter["type"] = kind.into();
-                filters.push(filter);
-            }
-        }
-        let mut backends = Vec::new();
-        for reference in items(&rule["backendRefs"]) {
-            let backend =
-                self.backend(gateway, route, reference, !rule["sessionPersistence"].is_null());
-            let mut backend = route.note(backend).unwrap_or_else(|| {
-                let name = format!("_missing_{}", route.name);
-                route.resolved.missing.insert(name.clone());
-                json!({"name": name})
-            });
-            backend["weight"] = reference["weight"].clone();
-            backend["filters"] = reference["filters"].clone();
-            backends.push(without_empty_fields(&backend));
-        }
-        let mut translated = without(rule, &["filters", "backendRefs"]);
-        translated["filters"] = filters.into();
-        translated["backendRefs"] = backends.into();
-        if lacks_policy { closed(&translated) } else { translated }
-    }
-}
-
-/// A copy of `object` without any spelling of `fields`.
-fn without(object: &Value, fields: &[&str]) -> Value {
-    let others =
-        members(object).filter(|(name, _)| !fields.iter().any(|it| it.eq_ignore_ascii_case(name)));
-    others.map(|(name, value)| (name.clone(), value.clone())).collect()
 }

@@ -126,7 +126,7 @@ impl Settings {
             }
             ("dapr.io/config", _) if is_name(value) => self.flags.push(format!("--config={value}")),
             ("dapr.io/log-level", "debug" | "info" | "warn" | "error")
-            | ("dapr.io/log-as-json" | "dapr.io/enable-api-logging", "true" | "false") => {
+            | ("dapr.io/enable-api-logging", "true" | "false") => {
                 self.flags.push(format!("--{}={value}", name.strip_prefix("dapr.io/")?));
             }
             _ => return None,
@@ -210,6 +210,7 @@ fn pod(id: &str, selector: &Value, settings: &Settings, connection: &Connection)
         },
         "containers": [container(id, settings, connection)],
         "volumes": connection.volumes(),
+        "imagePullSecrets": connection.image_pull_secrets(),
     })
 }
 

@@ -28,6 +28,12 @@ async fn a_gateway_is_programmed_once_it_has_a_pod_and_an_address() {
     scene.put(SERVICE, OBJECTS, "status: {loadBalancer: {ingress: [{hostname: lb.test}]}}");
     assert_eq!(summary(status(&scene)), "Accepted Programmed");
     assert_eq!(status(&scene)["addresses"], json!([{"type": "Hostname", "value": "lb.test"}]));
+    scene
+        .cluster
+        .refusals
+        .insert(("edge".to_owned(), "main-outrigger".to_owned()), "pod a: no".to_owned());
+    scene.settle();
+    assert_eq!(summary(status(&scene)), "Accepted !Programmed:Invalid");
 }
 
 #[tokio::test]
@@ -95,7 +101,6 @@ async fn an_invalid_gateway_keeps_its_last_good_version() {
             "metadata: {annotations: {outrigger.dev/service-type: ClusterIP}}",
         );
         scene.put(GATEWAY, "edge/main", change);
-        scene.restart();
         scene.route("edge/all", TO_WEB);
         assert_eq!(summary(status(&scene)), format!("!Accepted:{reason} !Programmed:Invalid"));
         assert_eq!(scene.get(SERVICE, OBJECTS)["spec"]["type"], "ClusterIP");
@@ -157,6 +162,7 @@ async fn a_certificate_outlasts_a_broken_secret_but_not_its_grant() {
     );
     assert!(scene.has_file_with(&certificate) && !scene.has_file_with("broken"));
     scene.delete(GRANT, "shop/site");
+    assert!(scene.cluster.in_namespace(SECRET, "system").is_empty());
     assert!(scene.files().is_empty());
 }
 

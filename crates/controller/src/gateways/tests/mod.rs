@@ -66,6 +66,9 @@ impl Scene {
             objects: Default::default(),
             served: ["edge", "shop"].map(str::to_owned).into(),
             has_gateway_api: true,
+            refusals: Default::default(),
+            own_namespace: "system".to_owned(),
+            own_name: "controller".to_owned(),
             connection: Default::default(),
             now: Wall(0),
         };
@@ -131,16 +134,10 @@ impl Scene {
         summary(&self.get(HTTP_ROUTE, path)["status"]["parents"][0])
     }
 
-    fn restart(&mut self) {
-        self.plan = Plan::default();
-        self.compiler = Compiler::new(&self.world);
-        self.settle();
-    }
-
     fn settle(&mut self) {
         for _ in 0..5 {
             self.cluster.now.0 += 1_000;
-            self.plan = plan(&self.cluster, &self.plan.kept, &mut self.compiler);
+            self.plan = plan(&self.cluster, &mut self.compiler);
             self.compiler.end_round().unwrap();
             if self.plan.writes.is_empty() {
                 return;

@@ -29,7 +29,6 @@ async fn a_rule_has_a_good_version_of_its_policy_or_is_closed() {
     let good = scene.files().clone();
     for change in ["spec: {apiKey: null, allow: '(('}", "spec: {allow: 'true'}, apiKey: {}"] {
         scene.put(POLICY, "edge/staff", change);
-        scene.restart();
         assert!(error(&scene).ends_with("stays in force"), "{change}");
         assert_eq!(*scene.files(), good);
     }
@@ -75,9 +74,11 @@ async fn a_guard_that_cannot_be_served_closes_its_paths() {
 
 #[tokio::test]
 async fn ways_around_a_guard_are_closed() {
-    for slip in
-        ["spec: {hostnames: [other.test]}", "spec: {parentRefs: [{name: main, sectionName: wbe}]}"]
-    {
+    for slip in [
+        "spec: {hostnames: [other.test]}",
+        "spec: {parentRefs: [{name: mian}]}",
+        "spec: {parentRefs: [{name: main, sectionName: wbe}]}",
+    ] {
         let mut scene = scene();
         scene.route("edge/admin", &guarded());
         scene.put(HTTP_ROUTE, "edge/admin", slip);

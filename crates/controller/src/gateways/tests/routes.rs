@@ -94,7 +94,6 @@ async fn a_revoked_grant_also_ends_the_last_good_version() {
     assert_eq!(scene.ask("http://a/"), "500");
     scene.grant(HTTP_ROUTE, "shop", SERVICE, "edge/web");
     scene.route("shop/r", &format!("retry: {{attempts: 2}}, {TO_WEB}"));
-    scene.restart();
     assert_eq!(scene.route_status("shop/r"), "!Accepted:UnsupportedValue ResolvedRefs");
     assert_eq!(scene.ask("http://a/"), WEB_URL);
     scene.delete(GRANT, "edge/web");
@@ -160,4 +159,41 @@ async fn the_entries_of_other_controllers_stay() {
     assert_eq!(parents(&scene), all);
     scene.delete(GATEWAY, "edge/main");
     assert_eq!(parents(&scene), [theirs]);
+}
+
+#[tokio::test]
+async fn the_api_of_other_sidecars_is_no_backend() {
+    let mut scene = Scene::new();
+    scene.put(SERVICE, "unserved/cart-dapr", "metadata: {labels: {dapr.io/enabled: 'true'}}, spec: {clusterIP: None, ports: [{port: 80}]}");
+    scene.route("unserved/r", "backendRefs: [{name: cart-dapr, port: 80}]");
+    assert_eq!(scene.ask("http://a/"), "500");
+}
+
+#[tokio::test]
+async fn a_namespace_that_fills_the_gateway_costs_only_its_own_routes() {
+    let mut scene = Scene::new();
+    let contract = json!({"openapi": "3.0.3", "paths": {"/": {"get": {"responses": {}}}}});
+    for namespace in ["shop", "edge"] {
+        scene.put(
+            CONFIG_MAP,
+            &format!("{namespace}/api"),
+            &format!("data: {{main: '{contract}'}}"),
+        );
+        scene.put(POLICY, &format!("{namespace}/api"), "spec: {openapi: {file: api/main}}");
+        let filters = "filters: [{type: ExtensionRef, extensionRef: {name: api}}]";
+        scene.route(
+            &format!("{namespace}/r"),
+            &format!("matches: [{{path: {{value: /{namespace}}}}}], {filters}, {TO_WEB}"),
+        );
+    }
+    for (path, bytes) in [("shop/api", 3 << 20), ("edge/api", 1 << 20)] {
+        let object = scene.cluster.objects.get_mut(&key(CONFIG_MAP, path)).unwrap();
+        Arc::make_mut(object)["data"]["padding"] = "x".repeat(bytes).into();
+    }
+    scene.settle();
+    assert_eq!(scene.route_status("shop/r"), "!Accepted:UnsupportedValue ResolvedRefs");
+    assert_eq!(
+        ["http://a/shop", "http://a/edge"].map(|it| scene.ask(it)),
+        ["500", "api_edge, http://10.0.0.1:80"]
+    );
 }

@@ -1,0 +1,104 @@
+//! One version of a route, with all names in its rules resolved.
+
+use super::{
+    Planner,
+    closing::closed,
+    gateway::Gateway,
+    routes::{Route, without_empty_fields},
+};
+use crate::{
+    api::items,
+    gateways::{
+        cluster::{Key, members, text},
+        documents::Files,
+    },
+};
+use outrigger_gateway::resolved::Resolved;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// As the Gateway API breaks ties: by age, and then by namespace and name.
+fn rank(key: &Key, object: &Value) -> String {
+    format!("{} {}/{}", text(&object["metadata"]["creationTimestamp"]), key.namespace, key.name)
+}
+
+impl Planner<'_> {
+    pub(super) fn translate_route(
+        &self,
+        gateway: &Gateway<'_>,
+        key: &Key,
+        object: &Value,
+        spec: &Value,
+    ) -> Route {
+        let is_local = key.namespace == gateway.key.namespace;
+        let mut route = Route {
+            key: key.clone(),
+            name: if is_local { key.name.clone() } else { key.qualified() },
+            listeners: BTreeSet::new(),
+            hostnames: spec["hostnames"].clone(),
+            rules: Vec::new(),
+            resolved: Resolved::default(),
+            needs: Files::new(),
+            unresolved: None,
+            advice: String::new(),
+            parents: Vec::new(),
+        };
+        route.resolved.rank = rank(key, object);
+        for rule in items(&spec["rules"]) {
+            let rule = self.translate_rule(gateway, &mut route, rule);
+            route.rules.push(rule);
+        }
+        route
+    }
+
+    /// The last good version is in an annotation, which no schema has checked. So this relies on no shape, and replaces each field
+    /// that can have a name in all its spellings, since the loader ignores case.
+    fn translate_rule(&self, gateway: &Gateway<'_>, route: &mut Route, rule: &Value) -> Value {
+        let mut filters = Vec::new();
+        let mut lacks_policy = false;
+        for filter in items(&rule["filters"]) {
+            let kind = text(&filter["type"]);
+            if kind.eq_ignore_ascii_case("ExtensionRef") {
+                let name = self.use_policy(gateway, route, &filter["extensionRef"]);
+                let name = route.note(name);
+                lacks_policy |= name.is_none();
+                filters.push(json!({"type": "ExtensionRef", "extensionRef": {"name": name}}));
+            } else if kind.eq_ignore_ascii_case("RequestMirror") {
+                let mut mirror = without(&filter["requestMirror"], &["backendRef"]);
+                let backend =
+                    self.backend(gateway, route, &filter["requestMirror"]["backendRef"], false);
+                let Some(backend) = route.note(backend) else { continue };
+                mirror["backendRef"] = backend;
+                filters.push(json!({"type": "RequestMirror", "requestMirror": mirror}));
+            } else {
+                let mut filter = without(filter, &["type"]);
+                filter["type"] = kind.into();
+                filters.push(filter);
+            }
+        }
+        let mut backends = Vec::new();
+        for reference in items(&rule["backendRefs"]) {
+            let backend =
+                self.backend(gateway, route, reference, !rule["sessionPersistence"].is_null());
+            let mut backend = route.note(backend).unwrap_or_else(|| {
+                let name = format!("_missing_{}", route.name);
+                route.resolved.missing.insert(name.clone());
+                json!({"name": name})
+            });
+            backend["weight"] = reference["weight"].clone();
+            backend["filters"] = reference["filters"].clone();
+            backends.push(without_empty_fields(&backend));
+        }
+        let mut translated = without(rule, &["filters", "backendRefs"]);
+        translated["filters"] = filters.into();
+        translated["backendRefs"] = backends.into();
+        if lacks_policy { closed(&translated) } else { translated }
+    }
+}
+
+/// A copy of `object` without any spelling of `fields`.
+fn without(object: &Value, fields: &[&str]) -> Value {
+    let others =
+        members(object).filter(|(name, _)| !fields.iter().any(|it| it.eq_ignore_ascii_case(name)));
+    others.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
