@@ -32,8 +32,9 @@ use std::{
     time::Duration,
 };
 
-/// Its samples need a Kubernetes cluster.
-const KUBERNETES: &str = "kubernetes.md";
+/// Their samples need a Kubernetes cluster.
+const KUBERNETES: [&str; 3] =
+    ["kubernetes.md", "kubernetes-from-dapr.md", "kubernetes-without-controller.md"];
 const TUTORIAL: &str = "tutorial.md";
 const RUNTIME: &str = "outrigger run -- sleep infinity";
 
@@ -65,7 +66,7 @@ fn pages() -> Result<Vec<PathBuf>> {
             pages.push(entry?.path());
         }
     }
-    pages.retain(|page| !page.ends_with(KUBERNETES));
+    pages.retain(|page| !KUBERNETES.iter().any(|name| page.ends_with(name)));
     Ok(pages)
 }
 

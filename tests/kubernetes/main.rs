@@ -8,6 +8,7 @@ mod harness;
 mod identity;
 mod injection;
 mod load;
+mod manual;
 mod moving;
 mod resources;
 mod store;
