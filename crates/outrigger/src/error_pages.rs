@@ -203,7 +203,7 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0033",
         "an app has no identity",
-        "The runtime was asked for identities (--enable-mtls, --ca, --identity-dir), and one of its apps got none: the authority does not answer or refuses, the join token was used or has expired, files are missing or do not fit together.",
+        "The runtime was asked for identities (--enable-mtls, --ca, --identity-dir), and one of its apps got none: the authority does not answer or refuses, the join token was used or has expired, files are missing or do not fit together. On Kubernetes: the store has refused the pod, for the reason that is given.",
         "See the reason and its code (ERR_IDENTITY_...). On the authority's host, `outrigger ca token --app-id ID` makes a new token and `outrigger ca show` shows the roots.",
     ),
     page(
@@ -245,8 +245,8 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0040",
         "a start would leave work behind",
-        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed. Or the events of a trigger wait under the former name of a saga.",
-        "Give the component's successor the entry adopts, as the message says, or start with the earlier files until the work is gone. After renaming a saga, delete its former consumer group. --allow-leftovers starts all the same.",
+        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed. Or a saga has been renamed, and its trigger would skip or repeat events.",
+        "Give the component's successor the entry adopts, as the message says, or start with the earlier files until the work is gone. For a saga, follow the steps under Renaming a saga in the manual. --allow-leftovers starts all the same.",
     ),
     page(
         "OUTR-0041",
@@ -258,7 +258,7 @@ const OURS: &[Code] = &[
         "OUTR-0045",
         "the sidecar cannot be injected",
         "A document given to `outrigger k8s inject` is not a Kubernetes object, its pod is malformed, or a dapr.io annotation has a value that the sidecar would refuse.",
-        "Correct the document at the line named. docs/operate/kubernetes.md lists the annotations.",
+        "Correct the document at the line named, or the template of the pod that the controller has refused. docs/reference/kubernetes-injection.md lists the annotations.",
     ),
     page(
         "OUTR-0046",
@@ -283,6 +283,18 @@ const OURS: &[Code] = &[
         "deleted data is not erased everywhere",
         "A node of the cluster is down or has too little free space, a long backup still reads the old files, or the store is in PostgreSQL.",
         "The request stays in force, and each node serves it as soon as it can. Run `outrigger compact` again to see that all have.",
+    ),
+    page(
+        "OUTR-0058",
+        "Kubernetes objects cannot be read",
+        "`outrigger k8s check` has no kubeconfig, cannot reach the API server, lacks a permission, or was given a namespace that does not exist. As a warning, it names what was left unchecked.",
+        "Try the same with `kubectl get`. docs/reference/kubernetes-check.md lists what the command reads.",
+    ),
+    page(
+        "OUTR-0059",
+        "a move from Dapr changes something",
+        "After the move, an app would not find some of its data, work would stay with Dapr, or a call between namespaces would need a grant.",
+        "Follow the message, and the steps in docs/operate/kubernetes-from-dapr.md.",
     ),
     page(
         "OUTR-0070",
