@@ -15,6 +15,7 @@ use crate::{
 use http::{HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE};
 use hyper::body::Incoming;
 use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_kubernetes::names::STORE_ROOT_PATH;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
@@ -75,6 +76,10 @@ impl Handler for Routes {
                 "/inject" => Webhook::Inject,
                 "/validate" => Webhook::Validate,
                 conversion::PATH => Webhook::Convert,
+                STORE_ROOT_PATH => {
+                    let root = json!(self.context.settings.store_root);
+                    return text(StatusCode::OK, format!("{root}\n"));
+                }
                 _ => return self.resources.serve(request).await,
             };
             self.review(webhook, peer, request.into_body()).await

@@ -22,6 +22,8 @@ pub const SIDECAR_CONTAINER: &str = "daprd";
 
 /// The audience of the service account token with which a pod proves its identity.
 pub const AUDIENCE: &str = "outrigger";
+/// Where the controller serves the current value of `OUTRIGGER_STORE_ROOT`, which is public, as one line of JSON.
+pub const STORE_ROOT_PATH: &str = "/store-root";
 /// The volume that has the token.
 pub const TOKEN_VOLUME: &str = "outrigger-token";
 /// Where the sidecar finds the token, in the file `token`.

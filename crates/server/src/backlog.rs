@@ -2,13 +2,16 @@
 //! can tell it for an app without instances.
 
 use crate::{
-    host::Host,
-    metrics::{Declared, Sample},
+    host::{Host, HostParts, Settings},
+    metrics::{Declared, Metrics, Sample},
     registry::forward::local_hosts,
+    trace::NoTelemetry,
 };
 use futures_util::future::{join_all, try_join, try_join_all};
-use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::StoreFault;
+use outrigger_calls::Directory;
+use outrigger_kernel::{AppName, BoxFuture, Deadline, within};
+use outrigger_keyspace::{Space, StoreFault};
+use outrigger_resources::Configuration;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Shorter than the 3 s after which KEDA gives up.
@@ -21,16 +24,79 @@ pub(crate) const GAUGE: Declared = Declared {
     help: "Events, workflows and jobs that could start now",
 };
 
+/// The ranges of the store that may have work for an app.
+#[derive(Debug)]
+pub enum Ranges {
+    /// That of the host which is asked.
+    Own,
+    /// Only this one.
+    Other(Space),
+    /// That of the host, and this one.
+    Both(Space),
+}
+
+/// The part of a host that finds the [`Ranges`] of an app. It fails if the host may not read them.
+#[derive(Debug)]
+pub struct FindRanges(pub for<'a> fn(&'a Host, AppName<'a>) -> FoundRanges<'a>);
+
+type FoundRanges<'a> = BoxFuture<'a, Result<Ranges, StoreFault>>;
+
 /// What an autoscaler is told about the app with this storage name: its backlog by kind and in all, and whether it is busy.
 pub(crate) async fn signal(
     host: &Arc<Host>,
     app: &str,
 ) -> Result<BTreeMap<&'static str, u64>, StoreFault> {
-    let busy = try_join_all(host.blocks.iter().map(|block| block.is_busy(host, app)));
-    let (mut kinds, busy) = try_join(of(host, app), in_time(host, busy)).await?;
-    kinds.insert("backlog", kinds.values().sum());
-    kinds.insert("busy", busy.contains(&true).into());
-    Ok(kinds)
+    let reading = async {
+        let mut kinds = BTreeMap::<_, u64>::new();
+        let mut is_busy = false;
+        for reader in readers(host, AppName::from_storage_name(app)).await? {
+            let busy = try_join_all(host.blocks.iter().map(|block| block.is_busy(&reader, app)));
+            let (counts, busy) = try_join(of(&reader, app), busy).await?;
+            for (kind, count) in counts {
+                *kinds.entry(kind).or_default() += count;
+            }
+            is_busy |= busy.contains(&true);
+        }
+        kinds.insert("backlog", kinds.values().sum());
+        kinds.insert("busy", is_busy.into());
+        Ok(kinds)
+    };
+    in_time(host, Box::pin(reading)).await
+}
+
+/// A host for each range that may have work for `app`.
+async fn readers(host: &Arc<Host>, app: AppName<'_>) -> Result<Vec<Arc<Host>>, StoreFault> {
+    let ranges = match host.part().get() {
+        Some(FindRanges(find)) => find(host, app).await?,
+        None => Ranges::Own,
+    };
+    Ok(match ranges {
+        Ranges::Own => vec![Arc::clone(host)],
+        Ranges::Other(range) => vec![reader_of(&range, host, app)],
+        Ranges::Both(range) => vec![Arc::clone(host), reader_of(&range, host, app)],
+    })
+}
+
+/// A host whose blocks are opened on `range`. They are never loaded or started, so they do none of the app's work.
+fn reader_of(range: &Space, host: &Host, app: AppName<'_>) -> Arc<Host> {
+    let reader = Host::new(HostParts {
+        blocks: host.blocks,
+        app_id: app.id().to_owned(),
+        namespace: app.namespace().to_owned(),
+        world: Arc::clone(&host.world),
+        directory: Directory::new(),
+        invoker: Arc::clone(&host.invoker),
+        forwarding: None,
+        app: None,
+        settings: Settings::default(),
+        configuration: Configuration::default(),
+        // The metrics of the process lead to the history of its own range.
+        metrics: Metrics::new(None, env!("CARGO_PKG_VERSION")).for_app("", ""),
+        telemetry: Arc::new(NoTelemetry),
+        on_shutdown: Box::new(|_| {}),
+    });
+    host.blocks.iter().for_each(|block| block.open(&reader, range));
+    reader
 }
 
 /// The backlog of the app with this storage name, by kind.

@@ -66,6 +66,8 @@ pub trait Block: Sync {
     }
 
     /// The host is new, and the embedded store is available as `space`. Without a store this is not called.
+    ///
+    /// A host may be opened only to read a backlog, and then dropped. So this writes nothing, and its tasks end with the host.
     fn open(&self, _host: &Host, _space: &Space) {}
 
     /// The queues of the `old` components that none of the `new` ones would take over. A reload lets them run empty first.

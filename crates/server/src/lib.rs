@@ -31,7 +31,7 @@
 //! panic, grow without bound or wait forever; a request that fails has written nothing.
 #![forbid(unsafe_code)]
 
-mod backlog;
+pub mod backlog;
 mod base;
 mod block;
 mod callbacks;

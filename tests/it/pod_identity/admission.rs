@@ -95,7 +95,7 @@ fn a_namespace_with_data_is_refused_until_the_data_has_moved() -> Result<()> {
         }
         let path = format!("/scale/{namespace}/shop");
         let scale = |node: &Node| http::send(node.ports.metrics, "GET", &path, &[], b"");
-        ensure!(scale(&pod)?.status == 200 && scale(&store.nodes[0])?.status == 503);
+        ensure!(scale(&pod)?.status == 200 && scale(&store.nodes[0])?.status == 200);
         pod.stop()?;
         store.command(&format!("app delete {name}/shop --yes"))?;
     }
@@ -171,6 +171,23 @@ fn calls_follow_grants_and_access_lists_also_without_the_store() -> Result<()> {
         ensure!(invoked(&shop, "bank").is_none());
         if has_store {
             store.nodes[0].kill()?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_grant_or_revocation_that_would_miss_the_pods_is_refused() -> Result<()> {
+    let store = Store::of(1)?;
+    store.command("namespace create live")?;
+    store.command("namespace grant live --to default --calls earlier")?;
+    store.pod("default", "shop")?.ready()?;
+    for verb in ["grant", "revoke"] {
+        for sides in ["live --to default", "default --to live"] {
+            let line = format!("namespace {verb} {sides} --calls bank");
+            ensure!(store.command(&line).is_err_and(|it| it.to_string().contains("default.pods")));
+            store.command(&format!("{line} --without-pods"))?;
+            store.command(&line.replace("default", "default.pods"))?;
         }
     }
     Ok(())

@@ -2,6 +2,8 @@
 
 mod admission;
 mod api_server;
+mod backlog;
+mod controller;
 mod operators;
 mod renewal;
 
@@ -52,8 +54,11 @@ impl Store {
     }
 
     fn sidecar(&self, namespace: &str, app_id: &str) -> Start {
+        self.without_resources(namespace, app_id).resource("components.yaml", COMPONENTS)
+    }
+
+    fn without_resources(&self, namespace: &str, app_id: &str) -> Start {
         Start::sidecar(app_id)
-            .resource("components.yaml", COMPONENTS)
             .flag("--store", &format!("outrigger://{}", addresses(&self.members)))
             .environment("NAMESPACE", namespace)
     }

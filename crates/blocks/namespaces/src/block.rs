@@ -1,18 +1,19 @@
 //! The description of the block.
 
 use crate::{
-    NamespaceError,
     api::{self, Store, problems},
     catalog, pods,
+    tables::{Phase, prefix_of},
 };
 use outrigger_kernel::AppName;
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Block, Description, FromStore, Host,
+    backlog::{FindRanges, Ranges},
     http::route::Route,
     metrics::Sample,
     ownership::{Owned, Ownership, StoredRow},
-    placement::Placement,
+    placement::{Isolation, Placement},
     problems::{Apps, ListedProblem},
 };
 use std::sync::Arc;
@@ -37,6 +38,7 @@ impl Block for NamespacesBlock {
 
     fn open(&self, host: &Host, space: &Space) {
         host.part().get_or_init(|| Store(space.whole()));
+        host.part().get_or_init(|| FindRanges(|host, app| Box::pin(ranges_of(host, app))));
     }
 
     fn ownership(&self, _: StoredRow<'_>) -> Owned {
@@ -54,30 +56,35 @@ impl Block for NamespacesBlock {
     fn gauges<'a>(&self, host: &'a Arc<Host>, _: &'a Apps) -> FromStore<'a, Sample> {
         Box::pin(problems::gauges(host))
     }
-
-    /// Fails for an app of another range. The other blocks would report no backlog, and an autoscaler would stop the app.
-    fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
-        Box::pin(async move {
-            if is_in_range_of(host, AppName::from_storage_name(app)).await? {
-                return Ok(Vec::new());
-            }
-            Err(StoreFault::Unavailable(format!(
-                "this runtime cannot see the data of {app}; ask a runtime of its namespace for NAMESPACE/ID"
-            )))
-        })
-    }
 }
 
-async fn is_in_range_of(host: &Host, app: AppName<'_>) -> Result<bool, StoreFault> {
-    if app == host.name() || Placement::of(host).borrow().is_isolated() {
-        return Ok(app.is_in(&host.namespace));
+/// Only a runtime of the common range reads other ranges. The rest fail, since a backlog of zero would have the app stopped.
+async fn ranges_of(host: &Host, app: AppName<'_>) -> Result<Ranges, StoreFault> {
+    let Some(Store(store)) = host.part().get() else { return Ok(Ranges::Own) };
+    let is_isolated = Placement::of(host).borrow().is_isolated();
+    if app == host.name() || (is_isolated && app.is_in(&host.namespace)) {
+        return Ok(Ranges::Own);
     }
-    let Some(Store(store)) = host.part().get() else { return Ok(true) };
-    if catalog::get(store, app.namespace()).await?.has_left_common_range() {
-        return Ok(false);
+    let name = app.namespace();
+    if Placement::of(host).borrow().isolation != Isolation::Shared {
+        return Err(StoreFault::Unavailable(format!(
+            "this runtime cannot see the namespace {name}; ask a node of the store for NAMESPACE/ID"
+        )));
     }
-    match pods::check_not_among_pods(store, app).await {
-        Err(NamespaceError::Store(fault)) => Err(fault),
-        checked => Ok(checked.is_ok()),
+    if pods::app_namespace(name) != name {
+        let plain = pods::app_namespace(name);
+        return Err(StoreFault::Unavailable(format!("ask for {plain}/{} instead", app.id())));
     }
+    let row = catalog::get(store, name).await?;
+    if row.has_left_common_range() {
+        let range = row.own_range(name).map_err(|why| StoreFault::Unavailable(why.to_string()))?;
+        return Ok(Ranges::Other(store.under(prefix_of(range))));
+    }
+    // The name of an app does not tell whether it runs in injected pods.
+    let of_pods = catalog::get(store, &pods::name_of(name)).await?;
+    Ok(if of_pods.phase() == Phase::Isolated {
+        Ranges::Both(store.under(prefix_of(of_pods.range)))
+    } else {
+        Ranges::Own
+    })
 }

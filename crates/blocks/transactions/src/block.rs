@@ -77,8 +77,8 @@ impl Block for TransactionsBlock {
 
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async {
-            let Some(coordinator) = host.part::<Coordinator>().get() else { return Ok(Vec::new()) };
-            let open = coordinator.open(app).await?.len() as u64;
+            let Some(Store(space)) = host.part().get() else { return Ok(Vec::new()) };
+            let open = crate::recovery::unsettled(space, app).await?.len() as u64;
             Ok((open > 0).then_some(("transactions", open)).into_iter().collect())
         })
     }

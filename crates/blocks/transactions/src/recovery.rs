@@ -8,7 +8,7 @@ use crate::{
     tables::{Decision, IDENTITIES, Party, TIMERS, TRANSACTIONS, Transaction},
 };
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{Level, StoreFault, Tx};
+use outrigger_keyspace::{Level, Space, StoreFault, Tx};
 use outrigger_work::{Limit, Scan, TimeUnit, Timers, planted::Bug, until_done};
 use std::time::Duration;
 
@@ -110,21 +110,25 @@ impl Coordinator {
     /// # Errors
     /// When the store cannot be read.
     pub async fn open(&self, app: &str) -> Result<Vec<Transaction>, StoreFault> {
-        let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
-        let timers = Scan::new(&*snapshot, &TIMERS, TIMERS.range(&(app.to_owned(),)))
-            .limit(LISTED)
-            .rows()
-            .await?;
-        let keys: Vec<_> =
-            timers.into_iter().map(|it| TRANSACTIONS.key(&(it.key.0, it.key.2))).collect();
-        let records = snapshot
-            .get_many(&keys)
-            .await?
-            .into_iter()
-            .flatten()
-            .map(|it| TRANSACTIONS.decode(it.bytes));
-        let mut records = records.collect::<Result<Vec<_>, _>>()?;
-        records.sort_by_key(|it| it.began_ms);
-        Ok(records)
+        unsettled(&self.0.space, app).await
     }
+}
+
+pub(crate) async fn unsettled(space: &Space, app: &str) -> Result<Vec<Transaction>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let timers = Scan::new(&*snapshot, &TIMERS, TIMERS.range(&(app.to_owned(),)))
+        .limit(LISTED)
+        .rows()
+        .await?;
+    let keys: Vec<_> =
+        timers.into_iter().map(|it| TRANSACTIONS.key(&(it.key.0, it.key.2))).collect();
+    let records = snapshot
+        .get_many(&keys)
+        .await?
+        .into_iter()
+        .flatten()
+        .map(|it| TRANSACTIONS.decode(it.bytes));
+    let mut records = records.collect::<Result<Vec<_>, _>>()?;
+    records.sort_by_key(|it| it.began_ms);
+    Ok(records)
 }

@@ -49,11 +49,11 @@ impl PodIdentity {
         })?;
         let credentials = match Credentials::read(&settings.folder) {
             Some(saved) if world.wall().0 < saved.certificate.expires_ms => {
-                new_or_saved(settings, saved, &**world).await
+                new_or_saved(settings, saved, world).await
             }
             // The roots of an expired certificate are still newer than those with which the pod was created.
-            Some(saved) => wait_for(settings, &saved.certificate.node_roots, &**world).await?,
-            None => wait_for(settings, &settings.roots, &**world).await?,
+            Some(saved) => wait_for(settings, &saved.certificate.node_roots, world).await?,
+            None => wait_for(settings, &settings.roots, world).await?,
         };
         let tls = Renewable::new(&credentials.key, &credentials.certificate.issued())
             .map_err(Denial::unavailable)?;
@@ -89,7 +89,7 @@ impl PodIdentity {
     /// Replaces key and certificate with the help of one of `nodes`.
     pub(crate) async fn renew(&self, nodes: &[String]) -> Result<(), Denial> {
         let current = self.certificate.load_full();
-        let new = enrol(&self.settings, nodes, &current.node_roots, &*self.world).await?;
+        let new = enrol(&self.settings, nodes, &current.node_roots, &self.world).await?;
         self.tls.replace(&new.key, &new.certificate.issued()).map_err(Denial::unavailable)?;
         new.save(&self.settings.folder);
         self.certificate.store(Arc::new(new.certificate));
@@ -133,10 +133,10 @@ fn bound_to(certificate: &Certificate) -> Option<String> {
 async fn new_or_saved(
     settings: &PodSettings,
     saved: Credentials,
-    world: &dyn World,
+    world: &Arc<dyn World>,
 ) -> Credentials {
     let enrolling = enrol(settings, &settings.nodes, &saved.certificate.node_roots, world);
-    let new = within(world, Deadline::after(world, RESTART_TIMEOUT), enrolling).await;
+    let new = within(&**world, Deadline::after(&**world, RESTART_TIMEOUT), enrolling).await;
     new.map_err(Denial::unavailable).flatten().unwrap_or_else(|why| {
         tracing::warn!("starting with the pod's saved certificate: {why}");
         // It is due for renewal at once.
@@ -148,7 +148,7 @@ async fn new_or_saved(
 async fn wait_for(
     settings: &PodSettings,
     roots: &[Vec<u8>],
-    world: &dyn World,
+    world: &Arc<dyn World>,
 ) -> Result<Credentials, Denial> {
     let mut pauses = FIRST_BACKOFF;
     let mut reported = String::new();
@@ -161,7 +161,7 @@ async fn wait_for(
             }
             decided => return decided,
         }
-        pauses.wait(world).await;
+        pauses.wait(&**world).await;
     }
 }
 
@@ -169,7 +169,7 @@ async fn enrol(
     settings: &PodSettings,
     nodes: &[String],
     roots: &[Vec<u8>],
-    world: &dyn World,
+    world: &Arc<dyn World>,
 ) -> Result<Credentials, Denial> {
     // Read each time, since the kubelet replaces it.
     let token = fs::read_to_string(&settings.token_file).map_err(|error| {
@@ -178,7 +178,22 @@ async fn enrol(
     let NewKey { key, request } = NewKey::generate().map_err(Denial::unavailable)?;
     let request =
         Request { token: token.trim().to_owned(), wanted: Some(Wanted::Certificate(request)) };
-    match Box::pin(client::ask(nodes, roots, &request, world)).await? {
+    let mut outcome = Box::pin(client::ask(nodes, roots, &request, &**world)).await;
+    // The pod may have missed a change of the cluster's secret, or forgotten it in a reboot.
+    if matches!(outcome, Err(Denial::Unavailable(_)))
+        && let Some(controller) = &settings.controller
+    {
+        match client::current_roots(controller, world).await {
+            Ok(current) if current == roots => {}
+            Ok(current) => {
+                outcome = Box::pin(client::ask(nodes, &current, &request, &**world)).await
+            }
+            Err(error) => {
+                tracing::debug!(%error, "cannot get the store's roots from the controller")
+            }
+        }
+    }
+    match outcome? {
         Outcome::Certificate(certificate) => Ok(Credentials { key, certificate }),
         _ => Err(Denial::unavailable(OTHER_RESPONSE)),
     }

@@ -1,16 +1,43 @@
-//! A pod's requests to the nodes of its store.
+//! A pod's requests to the nodes of its store, and to the controller for their roots.
 
 use super::messages::{self, Denial, Outcome, Request, Response};
-use crate::cluster::resolve;
+use crate::{
+    cluster::resolve,
+    settings::{feed::FeedSettings, pod::read_roots},
+};
+use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_engine_raft::tls::{HANDSHAKE_TIMEOUT, SERVER_NAME, enrolment};
 use outrigger_kernel::{Deadline, World, within};
+use outrigger_kubernetes::{
+    feed::{Client, FeedError},
+    names::STORE_ROOT_PATH,
+};
 use rustls::{AlertDescription, pki_types::ServerName};
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const ROOTS_TIMEOUT: Duration = Duration::from_secs(3);
+const ROOTS_BYTES_MAX: usize = 16 << 10;
+
+/// The roots that the `controller` would give to a new pod.
+pub(super) async fn current_roots(
+    controller: &FeedSettings,
+    world: &Arc<dyn World>,
+) -> Result<Vec<Vec<u8>>, FeedError> {
+    let client = Client::new(&controller.host, &controller.root, Arc::clone(world))?;
+    let world = &**world;
+    let asking = async {
+        let address = (&*controller.host, controller.port);
+        let (_upstream, mut lines) =
+            client.open(address, STORE_ROOT_PATH, "", Bytes::new()).await?;
+        lines.read_up_to::<String>(ROOTS_BYTES_MAX, world).await
+    };
+    let text = within(world, Deadline::after(world, ROOTS_TIMEOUT), Box::pin(asking)).await??;
+    read_roots(&text).ok_or(FeedError::Malformed)
+}
 
 /// Sends `request` to one of `nodes` after the other, until one decides. A node must have one of `roots`.
 pub(super) async fn ask(
@@ -81,7 +108,7 @@ fn explained(node: &str, error: &io::Error) -> String {
             format!("{node} is starting, or runs without --admit-pods")
         }
         Some(rustls::Error::InvalidCertificate(_)) => format!(
-            "{node} has another secret than this pod expects, so restart the controller and replace the pod"
+            "{node} has another secret than this pod expects, so check that the controller runs, and was restarted since the secret changed"
         ),
         _ => format!("{node}: {error}"),
     }

@@ -1,6 +1,6 @@
 //! The settings of a Kubernetes pod that proves its identity with a token, and of a node that admits such pods.
 
-use super::{Environment, Layers, data_dir, node::DataLocation};
+use super::{Environment, Layers, data_dir, feed::FeedSettings, node::DataLocation};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_engine_raft::tls::enrolment;
@@ -18,6 +18,8 @@ pub(crate) struct PodSettings {
     pub(crate) nodes: Vec<String>,
     /// The roots of the nodes when the pod was created.
     pub(crate) roots: Vec<Vec<u8>>,
+    /// Knows the current roots.
+    pub(crate) controller: Option<FeedSettings>,
     pub(crate) folder: PathBuf,
 }
 
@@ -44,6 +46,7 @@ impl PodSettings {
             token_file: token_file.into(),
             nodes: host.addresses.clone(),
             roots: read_roots(roots).ok_or_else(|| wrong("the root is incomplete or damaged"))?,
+            controller: FeedSettings::read(layers)?,
             folder: data_dir::choose(layers.text("data.dir"), environment)?.join(FOLDER),
         }))
     }
@@ -53,7 +56,7 @@ pub(crate) fn write_roots(roots: &[Vec<u8>]) -> String {
     Vec::from_iter(roots.iter().map(|root| URL_SAFE_NO_PAD.encode(root))).join(ROOT_SEPARATOR)
 }
 
-fn read_roots(text: &str) -> Option<Vec<Vec<u8>>> {
+pub(crate) fn read_roots(text: &str) -> Option<Vec<Vec<u8>>> {
     let roots = text.trim().split(ROOT_SEPARATOR).map(|root| URL_SAFE_NO_PAD.decode(root).ok());
     roots.collect::<Option<Vec<_>>>().filter(|roots| enrolment::client(roots).is_ok())
 }

@@ -35,6 +35,12 @@ pub(crate) struct Marks {
     pub(crate) closed: CancellationToken,
 }
 
+impl Drop for Marks {
+    fn drop(&mut self) {
+        self.closed.cancel();
+    }
+}
+
 impl Marks {
     pub(crate) fn open(space: &Space) -> Self {
         let marks =

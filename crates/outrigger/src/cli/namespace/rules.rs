@@ -2,13 +2,17 @@
 
 use super::{Named, trimmed};
 use crate::cli::{restored::store_failed, store::audit};
-use outrigger_command::{Context, Outcome, failure::Failure, output};
+use outrigger_command::{
+    Context, Outcome,
+    failure::{Exit, Failure},
+    output,
+};
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{
     catalog, pods,
     receiver::{check_no_duplicates, forget_missed, missed},
-    tables::{EVERY_APP, Grant, Granted},
+    tables::{EVERY_APP, Grant, Granted, Phase},
 };
 use outrigger_node::settings::flags::Flags;
 use outrigger_resources::spellings;
@@ -92,6 +96,9 @@ pub(super) struct GrantArgs {
     /// Clear the count of the topic's events that the other namespace has missed.
     #[arg(long = "forget-missed", requires = "topic")]
     forgets_missed: bool,
+    /// Accept a namespace NAME although its injected Kubernetes pods are in NAME.pods, and are not affected.
+    #[arg(long)]
+    without_pods: bool,
 }
 
 fn calls(text: &str) -> Result<Granted, &'static str> {
@@ -118,7 +125,8 @@ pub(super) async fn grant(
     store: &Space,
     context: &Context,
 ) -> Outcome {
-    let GrantArgs { named, to, calls, topic, allow_duplicates, forgets_missed } = args;
+    let GrantArgs { named, to, calls, topic, allow_duplicates, forgets_missed, without_pods } =
+        args;
     let grant = |granted: &Granted| Grant {
         from: named.name.clone(),
         to: to.clone(),
@@ -128,8 +136,10 @@ pub(super) async fn grant(
     if is_granted {
         named.common.data.check_upgraded(store, context).await?;
     }
-    for side in [&named.name, to] {
-        note_name_of_pods(side, store, context).await?;
+    if !without_pods {
+        for side in [&named.name, to] {
+            check_name_of_pods(side, store, context).await?;
+        }
     }
     audit(store, if is_granted { "Grant" } else { "RevokeGrant" }, context).await;
     let grants = Vec::from_iter(calls.iter().chain(topic).map(grant));
@@ -154,12 +164,19 @@ pub(super) async fn grant(
     named.done(&format!("{} that to {to}", if is_granted { "grants" } else { "no longer grants" }))
 }
 
-/// On a node that admits Kubernetes pods, says so if those of `namespace` go by another name.
-async fn note_name_of_pods(
+/// Refuses `namespace` if its Kubernetes pods go by another name. Before the first such pod, a node that admits pods only says so.
+async fn check_name_of_pods(
     namespace: &str,
     store: &Space,
     context: &Context,
 ) -> Result<(), Failure> {
+    let of_pods = pods::name_of(namespace);
+    if catalog::get(store, &of_pods).await.map_err(store_failed)?.phase() == Phase::Isolated {
+        let what = format!("this would not apply to the injected pods of {namespace}");
+        return Err(Failure::new("OUTR-0001", Exit::Usage, what).help(format!(
+            "name them as {of_pods}, or add --without-pods if you mean the other apps"
+        )));
+    }
     let (layers, _) = Flags::default().layers_in(context)?;
     if !layers.switch("cluster.admit-pods") {
         return Ok(());
