@@ -242,7 +242,6 @@ fn one_replica_serves_a_thousand_resources_to_a_thousand_sidecars() -> Result<()
     println!(
         "a change reached all sidecars after {time:.2?}; peak memory {peak} bytes, with {program} of program code"
     );
-    // The mapped code depends on the build profile and not on the load, and the tests' binary is not optimised.
-    assert!(peak - program < MEMORY_BYTES_MAX);
+    assert!(peak < MEMORY_BYTES_MAX, "this takes a release build");
     Ok(())
 }
