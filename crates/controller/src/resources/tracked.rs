@@ -46,6 +46,8 @@ pub(super) struct Tracked {
     current: Arc<Examined>,
     /// Sidecars may run it by now, so an invalid change must not send new pods back to an older version.
     previous: Option<Arc<Examined>>,
+    /// The apps for which `previous` was held when it was last the newest on offer. Other apps may run it.
+    previous_held_for: Vec<String>,
     last_good: Option<Arc<Examined>>,
     /// The last outcome, and the Secrets that it was made from.
     outcome: Option<(Arc<Standing>, Secrets)>,
@@ -70,6 +72,7 @@ impl Tracked {
             object: Arc::default(),
             current: Arc::default(),
             previous: None,
+            previous_held_for: Vec::new(),
             last_good: None,
             outcome: None,
         }
@@ -82,9 +85,14 @@ impl Tracked {
         }
         self.object = Arc::clone(object);
         let current = self.examine(&document(object), check);
-        let newest = self.outcome.take().and_then(|(standing, _)| standing.newest.clone());
-        if !Arc::ptr_eq(&current, &self.current) && newest.is_some() {
-            self.previous = newest;
+        if let Some((standing, _)) = self.outcome.take()
+            && let Some(newest) = &standing.newest
+            && (!Arc::ptr_eq(&current, &self.current) || self.is_previous(newest))
+        {
+            // The annotation may have come with this change, or have been dropped by it.
+            self.previous_held_for =
+                [&standing.object, object].map(|it| hold::apps(it, standing.entry.id())).concat();
+            self.previous = Some(Arc::clone(newest));
         }
         self.current = current;
         // `kubectl replace` drops the annotation, and an applied copy of the object brings an old one.
@@ -99,6 +107,10 @@ impl Tracked {
             self.previous.take_if(|previous| previous.generation <= good.generation);
         }
         true
+    }
+
+    fn is_previous(&self, version: &Arc<Examined>) -> bool {
+        self.previous.as_ref().is_some_and(|it| Arc::ptr_eq(it, version))
     }
 
     fn examine(&self, document: &Value, check: Check) -> Arc<Examined> {
@@ -134,7 +146,11 @@ impl Tracked {
         let mut unresolved = None;
         for examined in self.accepted() {
             match offer(examined, &secrets) {
-                Ok(offered) => {
+                Ok(mut offered) => {
+                    // The newest stays on offer under a hold, so that the objectors keep trying it.
+                    if newest.is_some() && self.is_previous(examined) {
+                        offered.withheld_from.clone_from(&self.previous_held_for);
+                    }
                     versions.push(offered);
                     newest.get_or_insert_with(|| Arc::clone(examined));
                 }

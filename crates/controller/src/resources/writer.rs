@@ -43,19 +43,16 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
     let context = &*resources.context;
     let world = &*context.world;
     let settled = Deadline::after(world, RECONNECTED_WITHIN);
-    let mut patience = None;
+    let mut patience: Option<Deadline> = None;
     let mut records = BTreeMap::new();
     while context.is_leader() {
         world.sleep(ROUND_INTERVAL).await;
         let responses = resources.replicas.ask_all(context).await;
         if let Some(error) = responses.iter().find_map(|it| it.as_ref().err()) {
-            let patience = patience.get_or_insert_with(|| {
+            patience.get_or_insert_with(|| {
                 tracing::warn!(%error, "another replica does not respond, so its sidecars cannot be counted");
                 Deadline::after(world, RECONNECTED_WITHIN)
             });
-            if !patience.expired(world.mono()) {
-                continue;
-            }
         } else {
             patience = None;
         }
@@ -63,9 +60,20 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
         let Some(views) = resources.views.borrow().clone() else { continue };
         let mut tallies = Vec::from_iter(responses.into_iter().flatten().map(Arc::new));
         tallies.push(resources.sidecars.tallies(&views));
-        gateways.set_refusals(refusals_of_gateways(&tallies));
+        let awaits_sidecars = patience.is_some_and(|it| !it.expired(world.mono()));
+        if !awaits_sidecars {
+            gateways.set_refusals(refusals_of_gateways(&tallies));
+        }
         let sees_all = patience.is_none() && settled.expired(world.mono());
-        let round = Round { context, views: &views, tallies: &tallies, sees_all };
+        let counts_until = Deadline::after(world, ROUND_INTERVAL);
+        let round = Round {
+            context,
+            views: &views,
+            tallies: &tallies,
+            sees_all,
+            awaits_sidecars,
+            counts_until,
+        };
         records = round.write_all(&standings, records).await;
     }
 }
@@ -119,11 +127,10 @@ impl Record {
         let is_good = if tally.total > 0 {
             tally.loaded > 0 && tally.loaded + tally.waiting == tally.total
         } else {
-            (sees_all || known.is_none())
-                && newest.unsupported.is_none()
-                && self.refused != Some(newest.generation)
+            newest.unsupported.is_none() && self.refused != Some(newest.generation)
         };
-        if is_good { Some(newest) } else { known }
+        let is_held = !hold::apps(&standing.object, standing.entry.id()).is_empty();
+        if is_good && !is_held && (sees_all || known.is_none()) { Some(newest) } else { known }
     }
 }
 
@@ -133,6 +140,10 @@ struct Round<'a> {
     /// Those of each replica.
     tallies: &'a [Arc<Tallies>],
     sees_all: bool,
+    /// A replica has just become unreachable. Holds and errors are written, but no success that its sidecars might contradict.
+    awaits_sidecars: bool,
+    /// Later changes of mere counts wait for the next round, so that a large deploy does not delay the errors of other resources.
+    counts_until: Deadline,
 }
 
 impl Round<'_> {
@@ -192,6 +203,9 @@ impl Round<'_> {
                 last_good::annotate(&context.api, *kind, object, hold::ANNOTATION, &held).await,
             )?;
         }
+        if self.awaits_sidecars && !matches!(summary.readiness, Readiness::Failed { .. }) {
+            return Ok(());
+        }
         if record.reminder.take_if(|it| it.expired(context.world.mono())).is_some() {
             record.announced = None;
             record.written = None;
@@ -199,9 +213,11 @@ impl Round<'_> {
         let is_due = record.written.as_ref().is_none_or(|(written, compared)| {
             let has_failed = matches!(summary.readiness, Readiness::Failed { .. })
                 && written.readiness != summary.readiness;
+            let can_wait = written.readiness == summary.readiness
+                && self.counts_until.expired(context.world.mono());
             has_failed
                 || written.generation != summary.generation
-                || is_steady && (*written != summary || compared != object)
+                || is_steady && !can_wait && (*written != summary || compared != object)
         });
         if is_due {
             self.announce(standing, &summary, record).await;
