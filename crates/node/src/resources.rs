@@ -2,8 +2,9 @@
 
 use crate::{
     feed::Feed,
-    settings::{app::AppSettings, node::NodeSettings},
+    settings::{app::AppSettings, feed::FeedSettings, node::NodeSettings},
 };
+use outrigger_command::Environment;
 use outrigger_command::failure::{Exit, Failure, source};
 use outrigger_resources::{Body, Component, Issue, Origin, Resource, Severity};
 use std::{
@@ -84,6 +85,12 @@ impl Cache {
     pub(super) fn of(settings: &NodeSettings) -> Self {
         let feed = settings.feed.as_ref().map(|it| Arc::new(Feed::new(it)));
         Self { feed, ..Self::new(settings.default_components) }
+    }
+
+    /// For a command without a node. In a pod that the controller serves, it sees what the sidecar sees.
+    pub(super) fn of_command(environment: &Environment) -> Self {
+        let feed = FeedSettings::of_pod(environment).map(|it| Arc::new(Feed::new(&it)));
+        Self { feed, ..Self::new(true) }
     }
 
     pub(super) fn read(&self, paths: &[PathBuf]) -> Arc<Loaded> {

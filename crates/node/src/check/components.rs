@@ -4,6 +4,7 @@ use super::{Files, Group, VARIABLE_NOT_SET};
 use crate::{blocks::BLOCKS, components::pipelines, settings::app::AppSettings};
 use outrigger_command::Environment;
 use outrigger_connectors::metadata::{self, ServedBy};
+use outrigger_kubernetes::feed::SECRET_STORE;
 use outrigger_resources::{
     Body, Component, Issue, Settings, Severity, ValueSource, resolve, resolve_headers, resolve_tls,
     spellings::nearest, system::is_unresolved, type_catalog::Block,
@@ -34,6 +35,10 @@ pub(super) fn findings<'a>(
     for resource in &group.loaded.resources {
         let Some(app) = group.user_of(resource) else { continue };
         let secret = |store: &str, name: &str, key: &str| {
+            // The controller sends no resource without the values of these.
+            if files.are_fed && store == SECRET_STORE {
+                return Ok(NOT_KNOWN.to_owned());
+            }
             secrets.get(app, store, name, key).map_err(|why| why.to_string())
         };
         let env = |name: &str| {

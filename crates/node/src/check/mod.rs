@@ -78,7 +78,7 @@ pub fn check_with(
     environment: &Environment,
     context: &MiddlewareContext,
 ) -> Checked {
-    let files = Files::read(subject, strictness, environment, &Cache::new(true));
+    let files = Files::read(subject, strictness, environment, &Cache::of_command(environment));
     let configurations = files.configurations.values().flat_map(|(it, _)| &it.origins);
     let resources = files.groups.iter().flat_map(|group| group.loaded.written());
     let documents: BTreeSet<_> = resources.map(|it| &it.origin).chain(configurations).collect();
@@ -132,6 +132,8 @@ fn tokens(app: &AppSettings) -> InForce {
 struct Files<'a> {
     subject: &'a Subject,
     groups: Vec<Group<'a>>,
+    /// Whether they are from the Kubernetes controller.
+    are_fed: bool,
     /// By the paths of their files.
     configurations: BTreeMap<&'a [PathBuf], (Configuration, Vec<Issue>)>,
 }
@@ -191,7 +193,7 @@ impl<'a> Files<'a> {
                     .collect();
             }
         }
-        Self { subject, groups, configurations }
+        Self { subject, groups, are_fed: cache.feed.is_some(), configurations }
     }
 
     /// The issues that each file has alone.

@@ -1,6 +1,6 @@
 //! Where a sidecar in Kubernetes gets its resources.
 
-use super::Layers;
+use super::{Environment, Layers, read_environment};
 use http::Uri;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kubernetes::feed::{CONFIGURATIONS, FOLDER};
@@ -65,6 +65,13 @@ impl FeedSettings {
             configurations,
             has_secret_store: !layers.switch("secrets.disable-builtin-k8s"),
         }))
+    }
+
+    /// What the injection has put into `environment`, if anything.
+    pub(crate) fn of_pod(environment: &Environment) -> Option<Self> {
+        let mut layers = Layers::default();
+        read_environment(&mut layers, environment).ok()?;
+        Self::read(&layers).ok()?
     }
 
     /// The files of the app's Configurations.
