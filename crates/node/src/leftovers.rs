@@ -17,6 +17,8 @@ use outrigger_server::{
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
+/// The code of a refusal to leave work behind.
+pub(crate) const LEFT_BEHIND: &str = "OUTR-0040";
 /// How long stores are searched. Without a suspicion, one that is down or very large does not hold up a start.
 const FIRST_SEARCH: Duration = Duration::from_secs(1);
 const SEARCH_ON_SUSPICION: Duration = Duration::from_secs(15);
@@ -77,7 +79,7 @@ pub(crate) async fn refuse_start(
         |it: &Leftover| it.waits != Waits::Patiently && !is_revoked(&it.name, components, loaded);
     let is_due = |it: &Leftover| matches!(it.waits, Waits::Since(_)) && is_suspect(it);
     let (first, _) = search(host, components, FIRST_SEARCH).await;
-    if !first.iter().any(is_suspect) || runs_elsewhere(node, host).await {
+    if !first.iter().any(is_suspect) || runs_elsewhere(node, &host.storage_name()).await {
         return Ok(());
     }
     let began = world.wall();
@@ -97,7 +99,7 @@ pub(crate) async fn refuse_start(
     };
     found.retain(|it| !has_advanced(it));
     let Some(leftover) = found.into_iter().chain(unknown).find(is_due) else { return Ok(()) };
-    Err(Failure::new("OUTR-0040", Exit::Failed, leftover.to_string())
+    Err(Failure::new(LEFT_BEHIND, Exit::Failed, leftover.to_string())
         .why(format!(
             "{} has acknowledged them, and no component of these files would pass them on",
             host.app_id
@@ -107,18 +109,18 @@ pub(crate) async fn refuse_start(
         .help("or start with --allow-leftovers: they then stay unhandled, and newer work overtakes them"))
 }
 
-/// Whether another runtime of the app answers. This one has had no heartbeats yet, and the registry also has crashed processes.
-async fn runs_elsewhere(node: &Node, host: &Host) -> bool {
+/// Whether another runtime of the app with the storage name `app` answers.
+/// This one has had no heartbeats yet, and the registry also has crashed processes.
+pub(crate) async fn runs_elsewhere(node: &Node, app: &str) -> bool {
     let (Some(peers), Ok(Some(space))) = (node.engines.peers(), node.engines.durable()) else {
         return false;
     };
-    let app = host.storage_name();
     let asking = async {
         let mut answers = FuturesUnordered::new();
         for process in Registry::new(space).processes().await.unwrap_or_default() {
             if process.apps.iter().any(|it| storage_name(&it.namespace, &it.id) == app) {
                 let request = ForwardedRequest {
-                    app: app.clone(),
+                    app: app.to_owned(),
                     method: "GET".to_owned(),
                     uri: "/v1.0/healthz".to_owned(),
                     ..ForwardedRequest::default()
@@ -133,7 +135,7 @@ async fn runs_elsewhere(node: &Node, host: &Host) -> bool {
         }
         false
     };
-    within(&*host.world, Deadline::after(&*host.world, ANSWER_WITHIN), asking)
+    within(&*node.world, Deadline::after(&*node.world, ANSWER_WITHIN), asking)
         .await
         .unwrap_or(false)
 }

@@ -4,6 +4,7 @@
 //! version of each resource. That choice is *staged*: written into a folder in memory, where the loader and the checks read it like
 //! any other. Only the task that reads the folder writes it, so no file is ever seen half written.
 
+pub(crate) mod actor_store;
 mod folder;
 pub(crate) mod plan;
 mod receive;
@@ -14,6 +15,8 @@ mod tests;
 
 use crate::{
     Node,
+    leftovers::LEFT_BEHIND,
+    reload::handover::POSTPONED,
     resolution::Resolution,
     resources::{self, Loaded},
     settings::{app::AppSettings, feed::FeedSettings},
@@ -38,7 +41,7 @@ const DEFAULT: &str = "Default";
 pub(crate) const COMPONENT: &str = "Component";
 pub(crate) const GATEWAY: &str = "Gateway";
 /// The codes of a change that would work, but must not replace what is running.
-const OBJECTIONS: [&str; 2] = [crate::reload::handover::POSTPONED, "OUTR-0040"];
+const OBJECTIONS: [&str; 2] = [POSTPONED, LEFT_BEHIND];
 /// Where Kubernetes mounts the pod's own credentials, unless the pod does without.
 const ACCOUNT_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 /// How many refusals are reported with their reasons.
@@ -100,6 +103,8 @@ pub(crate) struct Feed {
     settings: FeedSettings,
     /// `None` until the first set is complete.
     pub(crate) received: watch::Sender<Option<Arc<Received>>>,
+    /// What the controller has last said about the pod's readiness; `true` until it has said anything.
+    pub(crate) is_pod_ready: watch::Sender<bool>,
     /// The last report, and the connection that it is for.
     report: watch::Sender<Option<(u64, Report)>>,
     state: Mutex<State>,
@@ -126,6 +131,7 @@ impl Feed {
         Self {
             settings: settings.clone(),
             received: watch::Sender::new(None),
+            is_pod_ready: watch::Sender::new(true),
             report: watch::Sender::new(None),
             state: Mutex::new(State {
                 staged: folder::read_copy(&settings.folder),

@@ -134,6 +134,12 @@ impl Plan {
             && self.reason(change).is_none_or(|it| it.cause != Cause::Objection)
     }
 
+    /// Whether the resource `old` has been deleted, and `new` is not in force yet.
+    pub(crate) fn may_replace(&self, old: &str, new: &str) -> bool {
+        !self.in_force.contains_key(new)
+            && self.received.as_ref().is_some_and(|it| !it.set.offers.contains_key(old))
+    }
+
     /// Whether `change` goes back to an earlier generation of the same object.
     pub(crate) fn is_rollback(&self, change: &Change) -> bool {
         change.version.as_ref().is_some_and(|it| self.is_older(&change.key, it))

@@ -3,16 +3,18 @@
 //! A restarted container goes on with its copy. A new pod takes the newest version of each resource that works. If a resource has
 //! none, the pod waits: it might otherwise run unprotected, keep data in the wrong place, or replace a pod that works.
 
-use super::{Feed, Rejection, Selection, Staged, component_key, left_out, receive};
+use super::{Feed, Rejection, Selection, Staged, actor_store, component_key, left_out, receive};
 use crate::{
     Node,
     components::{self, Built},
+    leftovers::renamed_sagas,
     logging::NOTICE,
     reload::handover::ping,
     settings::app::AppSettings,
 };
 use outrigger_kubernetes::feed::Set;
 use outrigger_resilience::Pauses;
+use outrigger_server::storage_name;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -76,12 +78,23 @@ impl Starter<'_> {
         Ok((staged, built.map_err(|it| feed.rejection(it))?))
     }
 
+    /// Builds a selection that this pod has not run before, and checks that it can run beside the app's other pods.
+    async fn build_new(&self, selection: &Selection) -> Result<(Staged, Built), Rejection> {
+        let Self { feed, node, app } = *self;
+        let (staged, built) = self.build(selection).await?;
+        renamed_sagas::refuse_both_names(node, &built.components, |_, _| false)
+            .map_err(|it| feed.rejection(it))?;
+        let name = storage_name(&app.namespace, &app.id);
+        Box::pin(actor_store::admit_start(node, &name, &built.components)).await?;
+        Ok((staged, built))
+    }
+
     async fn choose(&self, choice: &mut Choice<'_>) -> Result<(Staged, Built), Rejection> {
         // The newest selection that can be built, although a component of it does not work.
         let mut last_resort = None;
         loop {
             let selection = choice.selection()?;
-            let rejection = match self.build(&selection).await {
+            let rejection = match self.build_new(&selection).await {
                 Ok(first) => {
                     let Some(doubt) = self.doubt(&first.1.components, choice).await else {
                         return Ok(first);
@@ -92,7 +105,7 @@ impl Starter<'_> {
                 Err(rejection) => rejection,
             };
             if !choice.step_back(&rejection) {
-                return self.build(&last_resort.ok_or(rejection)?).await;
+                return self.build_new(&last_resort.ok_or(rejection)?).await;
             }
         }
     }

@@ -1,9 +1,9 @@
 //! A node whose sets come from the test. It has no token, so it never connects.
 
-use super::{Feed, component_key};
+use super::{Feed, actor_store, component_key};
 use crate::{
     Node,
-    check::Subject,
+    check::{Subject, check},
     ports::WhenTaken,
     settings::{
         Layers,
@@ -16,8 +16,13 @@ use crate::{
 use outrigger_command::Environment;
 use outrigger_kernel::{Deadline, TokioWorld, within};
 use outrigger_kubernetes::feed::{Content, Item, Offer, Report, Set, Version};
+use outrigger_sagas::api::renamed_triggers;
 use serde_json::{Value, json};
 use std::{path::Path, sync::Arc, time::Duration};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    net::TcpListener,
+};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const STORE: &str = "state.in-memory";
@@ -31,11 +36,46 @@ struct Pod {
 
 impl Pod {
     fn start(memory: &Path, configurations: &[&str]) -> Self {
-        let environment = Environment::of(&[
-            ("OUTRIGGER__DATA__EPHEMERAL", "true"),
-            ("OUTRIGGER__HTTP__PORT", "0"),
-            ("OUTRIGGER__GRPC__PORT", "0"),
-        ]);
+        Self::with(memory, configurations, &[("OUTRIGGER__DATA__EPHEMERAL", "true")])
+    }
+
+    /// One of several pods that share a store in `folder`.
+    fn among(folder: &Path, name: &str, variables: &[(&str, &str)]) -> Self {
+        let data = folder.join("data");
+        let memory = folder.join(name);
+        std::fs::create_dir(&memory).unwrap();
+        Self::with(
+            &memory,
+            &[],
+            &[variables, &[("OUTRIGGER_DATA_DIR", data.to_str().unwrap())]].concat(),
+        )
+    }
+
+    /// A pod whose app hosts actors in the store `old`. Other pods do not see it until it joins the registry.
+    async fn with_actors(folder: &Path) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let mut pod = Self::among(folder, "first", &[("OUTRIGGER__APP__PORT", &port.to_string())]);
+        drop(pod.node.world.spawn("app", Box::pin(serve_actor_types(listener))));
+        pod.send(&[&component("old", &[(1, &store("true"))])]).await;
+        let sidecar = Arc::clone(&pod.node.sidecars()[0]);
+        sidecar.attach(port);
+        let world = &*pod.node.world;
+        let deadline = Deadline::after(world, PATIENCE);
+        while actor_store::recorded(&pod.node, &sidecar.host().storage_name())
+            .await
+            .unwrap()
+            .is_none()
+        {
+            assert!(!deadline.expired(world.mono()));
+            world.sleep(Duration::from_millis(5)).await;
+        }
+        pod
+    }
+
+    fn with(memory: &Path, configurations: &[&str], variables: &[(&str, &str)]) -> Self {
+        let ports = [("OUTRIGGER__HTTP__PORT", "0"), ("OUTRIGGER__GRPC__PORT", "0")];
+        let environment = Environment::of(&[variables, &ports].concat());
         let mut layers = Layers::default();
         read_environment(&mut layers, &environment).unwrap();
         let feed = FeedSettings {
@@ -53,6 +93,7 @@ impl Pod {
         node.check_names(Subject { apps: vec![app.clone()], ..Subject::default() }).unwrap();
         let own = Arc::clone(&node);
         let starting = async move {
+            Box::pin(own.open_store()).await.unwrap();
             Box::pin(own.add_app(app, WhenTaken::Fail)).await.unwrap();
             own.watch_resources();
         };
@@ -90,6 +131,24 @@ impl Pod {
             .collect()
     }
 
+    /// Waits until the store has the name and the consumer group of the only saga.
+    async fn until_rename_is_recognised(&self) {
+        let sidecar = Arc::clone(&self.node.sidecars()[0]);
+        let mut renamed = (*sidecar.host().components.load_full()).clone();
+        renamed.workflows[0].head.name.push('2');
+        let world = &*self.node.world;
+        let deadline = Deadline::after(world, PATIENCE);
+        while renamed_triggers::find(sidecar.host(), &renamed).await.unwrap().is_empty() {
+            assert!(!deadline.expired(world.mono()));
+            world.sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    fn sagas(&self) -> Vec<String> {
+        let components = self.node.local_hosts()[0].components.load_full();
+        components.workflows.iter().map(|it| it.head.name.clone()).collect()
+    }
+
     fn generation(&self, name: &str) -> i64 {
         super::folder::read_copy(&self.feed.settings.folder).unwrap()[&component_key(name)]
             .generation
@@ -108,6 +167,10 @@ fn offer(kind: &str, name: &str, specs: &[(i64, &Value)]) -> Offer {
         if kind == "Component" {
             document["auth"] = json!({ "secretStore": "kubernetes" });
         }
+        if kind == "Saga" {
+            document["apiVersion"] = json!(outrigger_resources::saga::API_VERSION);
+            document["scopes"] = json!(["shop"]);
+        }
         let files = [(file, Content(document.to_string().into_bytes()))].into();
         Arc::new(Version { generation: *generation, files, ..Version::default() })
     };
@@ -122,6 +185,33 @@ fn component(name: &str, specs: &[(i64, &Value)]) -> Offer {
 
 fn store(is_for_actors: &str) -> Value {
     json!({ "type": STORE, "metadata": [{ "name": "actorStateStore", "value": is_for_actors }] })
+}
+
+fn saga(name: &str, generation: i64, when: &str) -> Offer {
+    let spec = json!({
+        "triggers": [{ "pubsub": "pubsub", "topic": "orders", "when": when }],
+        "steps": [{ "name": "pause", "wait": { "for": "1s" } }],
+    });
+    offer("Saga", name, &[(generation, &spec)])
+}
+
+async fn serve_actor_types(listener: TcpListener) {
+    while let Ok((mut socket, _)) = listener.accept().await {
+        let mut body = "[]";
+        let mut lines = BufReader::new(&mut socket).lines();
+        while let Ok(Some(line)) = lines.next_line().await
+            && !line.is_empty()
+        {
+            if line.contains("/dapr/config") {
+                body = r#"{"entities":["Cart"]}"#;
+            }
+        }
+        let response = format!(
+            "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        drop(socket.write_all(response.as_bytes()).await);
+    }
 }
 
 fn refused(report: &Report) -> Vec<&str> {
@@ -222,6 +312,15 @@ async fn a_secret_is_neither_empty_nor_reported() {
     let mut pod = Pod::start(memory.path(), &[]);
     assert!(pod.send(&[&without]).await.waits.unwrap().contains("OUTR-0125"));
     assert_eq!(pod.send(&[&with("fine")]).await.waits, None);
+    let apps = vec![pod.node.sidecars()[0].settings().clone()];
+    let injected = Environment::of(&[
+        ("OUTRIGGER_CONTROLLER", "https://localhost"),
+        ("OUTRIGGER_CONTROLLER_ROOT", "root"),
+        ("OUTRIGGER_POD_TOKEN_FILE", "token"),
+    ]);
+    let checked =
+        check(&Subject { apps, ..Subject::default() }, &injected, &pod.node.middleware_context());
+    assert!(checked.findings.iter().all(|it| it.code != "OUTR-0125"), "{:?}", checked.findings);
     let report = pod.send(&[&with("hunter2||")]).await;
     assert!(!report.refusals["Component/a"].contains("hunter2"), "{report:?}");
     assert_eq!(pod.components(), ["a"]);
@@ -252,4 +351,60 @@ async fn actors_do_not_fall_to_another_store_while_their_new_one_is_broken() {
     assert_eq!(pod.components(), ["old", "statestore"]);
     pod.send(&[&component("new", &[(2, &store("true"))])]).await;
     pod.until(|| pod.components() == ["new", "statestore"]).await;
+}
+
+#[tokio::test]
+async fn a_saga_is_not_renamed_in_two_steps_unless_the_names_divide_the_events() {
+    const LOW: &str = "event.data.order < 5000";
+    const HIGH: &str = "event.data.order >= 5000";
+    let folder = tempfile::tempdir().unwrap();
+    let broker = component("pubsub", &[(1, &json!({ "type": "pubsub.outrigger" }))]);
+    let old = saga("old", 1, LOW);
+    let renamed = saga("renamed", 1, LOW);
+    let mut pod = Pod::among(folder.path(), "first", &[]);
+    assert_eq!(pod.send(&[&broker, &old]).await.waits, None);
+    pod.until_rename_is_recognised().await;
+
+    assert_eq!(pod.send(&[&broker, &old, &renamed]).await.objections, ["Saga/renamed"]);
+    let mut new = Pod::among(folder.path(), "new", &[]);
+    assert!(new.send(&[&broker, &old, &renamed]).await.waits.unwrap().contains("same steps"));
+    for heir in [renamed, saga("renamed", 2, HIGH)] {
+        assert_eq!(refused(&pod.send(&[&broker, &heir]).await), ["Saga/old", "Saga/renamed"]);
+        assert_eq!(pod.sagas(), ["old"]);
+    }
+
+    let divided = saga("renamed", 3, HIGH);
+    pod.send(&[&broker, &old, &divided]).await;
+    assert_eq!(pod.sagas(), ["old", "renamed"]);
+    pod.send(&[&broker, &divided]).await;
+    assert_eq!(pod.sagas(), ["renamed"]);
+}
+
+#[tokio::test]
+async fn a_new_pod_keeps_to_the_actor_store_of_the_running_ones() {
+    let folder = tempfile::tempdir().unwrap();
+    let first = Pod::with_actors(folder.path()).await;
+    first.node.join_registry().await;
+    let other = component("statestore", &[(1, &store("false"))]);
+    let mut unmarked = component("old", &[(2, &store("false")), (1, &store("true"))]);
+    for (name, held_for) in [("early", vec![]), ("late", vec!["shop".to_owned()])] {
+        let mut pod = Pod::among(folder.path(), name, &[]);
+        assert!(pod.send(&[&other]).await.waits.unwrap().contains("their state in old"));
+        unmarked.item.held_for = held_for;
+        assert_eq!(pod.send(&[&other, &unmarked]).await.objections, ["Component/old"], "{name}");
+        assert_eq!(pod.generation("old"), 1);
+    }
+}
+
+#[tokio::test]
+async fn an_app_that_does_not_run_gets_another_actor_store_for_all_its_pods() {
+    let folder = tempfile::tempdir().unwrap();
+    let _unseen = Pod::with_actors(folder.path()).await;
+    let mut pods = Vec::new();
+    for name in ["second", "third"] {
+        let mut pod = Pod::among(folder.path(), name, &[]);
+        assert_eq!(pod.send(&[&component("new", &[(1, &store("true"))])]).await.waits, None);
+        pod.node.join_registry().await;
+        pods.push(pod);
+    }
 }

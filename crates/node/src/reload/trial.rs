@@ -5,15 +5,17 @@ use super::{Applied, GUARD_MISSING_FOR, Prepared, prepare, vanished_guards};
 use crate::{
     Node,
     feed::{
-        COMPONENT, Cause, Feed, GATEWAY, Rejection, Selection, Staged, component_key, is_of_kind,
-        left_out,
+        COMPONENT, Cause, Feed, GATEWAY, Rejection, Selection, Staged, actor_store, component_key,
+        is_of_kind, left_out,
         plan::{Change, Plan},
     },
+    leftovers::renamed_sagas,
     resources::Loaded,
 };
 use outrigger_kernel::Deadline;
+use outrigger_kubernetes::feed::key;
 use outrigger_server::Components;
-use outrigger_state::api::factory::actor_store;
+use outrigger_state::api::factory::actor_store::among;
 use std::{collections::BTreeMap, time::Duration};
 
 const SAGA: &str = "Saga";
@@ -49,7 +51,16 @@ impl Trial<'_> {
             .map_err(|it| feed.rejection(it))?;
         let working = known.sidecar.host().components.load_full();
         self.keep_components(&working, &prepared.built.components)?;
-        self.keep_actors(&working, &prepared.built.components, &selection)?;
+        self.keep_actors(&working, &prepared.built.components, &selection).await?;
+        let is_renamed =
+            |old: &str, new: &str| self.plan.may_replace(&key(SAGA, old), &key(SAGA, new));
+        renamed_sagas::refuse_both_names(node, &prepared.built.components, is_renamed)
+            .map_err(|it| feed.rejection(it))?;
+        // Last, so that a pod that has started under a hold raises its own objections, and the hold outlasts the first objector.
+        let app_id = known.sidecar.app_id();
+        if let Some(held) = self.changes.iter().find(|it| self.plan.is_held_by_others(it, app_id)) {
+            return Err(Rejection::held(&held.key));
+        }
         Ok(prepared)
     }
 
@@ -57,9 +68,6 @@ impl Trial<'_> {
         let Change { key, version } = change;
         if !self.follows && !is_of_kind(key, GATEWAY) {
             return Err(Rejection::of(key, "hot reload is off, so only new pods get this change"));
-        }
-        if self.plan.is_held_by_others(change, self.known.sidecar.app_id()) {
-            return Err(Rejection::held(key));
         }
         if version.is_none()
             && is_of_kind(key, SAGA)
@@ -111,26 +119,24 @@ impl Trial<'_> {
     }
 
     /// Refuses a change after which the app's actors could have their state in two stores.
-    fn keep_actors(
+    async fn keep_actors(
         &self,
         working: &Components,
         new: &Components,
         selection: &Selection,
     ) -> Result<(), Rejection> {
-        let store = actor_store::among(new);
-        if new.registered.iter().all(|it| it.name != store) {
-            return Ok(());
+        let Some(store) = actor_store::of(new) else { return Ok(()) };
+        let host = self.known.sidecar.host();
+        let mut used = outrigger_actors::api::store_in_use(host);
+        // Other pods may host actors, although the app of this one has not started yet.
+        if used.is_none() && actor_store::of(working) != Some(store) {
+            used = actor_store::recorded(self.node, &host.storage_name()).await?;
         }
-        if let Some(used) = outrigger_actors::api::store_in_use(self.known.sidecar.host())
-            && used != store
-        {
-            let reason = format!(
-                "its actors have their state in {used}; to move them to {store}, scale the app to zero until this resource is ready"
-            );
-            return Err(Rejection { key: None, reason, cause: Cause::Objection });
+        if let Some(used) = used.filter(|it| it != store) {
+            return Err(actor_store::objection(&used, store));
         }
         // The store that the actors are meant to get may be the one that is missing.
-        if store != actor_store::among(working)
+        if store != among(working)
             && !self.touches(&component_key(store))
             && let Some(key) = self.plan.lagging(COMPONENT, selection).next()
         {

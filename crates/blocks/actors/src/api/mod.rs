@@ -27,7 +27,7 @@ mod times;
 
 pub use operation::ActorPolicy;
 pub use outrigger_state::api::factory::actor_store::StoreFacts;
-pub use store::store_in_use;
+pub use store::{forget_store, recorded_store, store_in_use};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

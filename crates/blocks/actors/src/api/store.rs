@@ -6,7 +6,7 @@ use crate::{
     tables::{STORES, StoreName},
 };
 use outrigger_kernel::Deadline;
-use outrigger_keyspace::{StoreFault, TransactError, Tx};
+use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_server::{
     Host,
     errors::{Fault, catalogue},
@@ -117,6 +117,28 @@ impl Service {
 #[must_use]
 pub fn store_in_use(host: &Host) -> Option<String> {
     locked(&Service::of(host)?.store.0).clone().map(|(name, _)| name)
+}
+
+/// The name of the store with which an instance last began to host actors. `app` is the app's storage name.
+///
+/// # Errors
+/// If the record cannot be read.
+pub async fn recorded_store(space: &Space, app: &str) -> Result<Option<String>, StoreFault> {
+    let key = STORES.key(&(app.to_owned(),));
+    let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
+    let record = value.map(|it| STORES.decode(it.bytes)).transpose()?;
+    // The text is `NAME (TYPE)`.
+    Ok(record.and_then(|it| Some(it.text.rsplit_once(" (")?.0.to_owned())))
+}
+
+/// Deletes the [record](recorded_store) of `app`.
+///
+/// # Errors
+/// If that cannot be committed.
+pub async fn forget_store(space: &Space, app: &str) -> Result<(), StoreFault> {
+    let key = STORES.key(&(app.to_owned(),));
+    space.write_making_room(vec![Write::Delete { key }]).await?;
+    Ok(())
 }
 
 /// The keys of an actor in the app's store for actors.
