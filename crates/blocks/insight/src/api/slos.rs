@@ -19,6 +19,7 @@ use outrigger_server::{
         answer::{Empty, Json},
     },
     observation::EdgeKind,
+    placement::Placement,
     routes,
 };
 use schemars::JsonSchema;
@@ -221,9 +222,17 @@ async fn get(x: &Exchange<'_>, request: Request<'_, GetSlo>) -> Result<Json<SloS
 
 async fn set(x: &Exchange<'_>, request: Request<'_, SetSlo>) -> Result<Empty, Fault> {
     let [name] = request.path()?;
-    let spec = outrigger_server::http::json::parse(request.bytes_at_most(SPEC_BYTES_MAX).await?)?;
+    let mut spec =
+        outrigger_server::http::json::parse(request.bytes_at_most(SPEC_BYTES_MAX).await?)?;
     Objective::new(&name, &spec).map_err(|why| Fault::new(&codes::SLO_INVALID, why))?;
-    let has_room = with_store(x, Insight::of(x.host)?.slos.put(&name, &spec, x.deadline)).await?;
+    let slos = &Insight::of(x.host)?.slos;
+    // Namespaces that are not isolated share their SLOs, so there a plain id names an app of the default namespace.
+    let is_isolated = Placement::of(x.host).borrow().is_isolated();
+    if is_isolated {
+        with_store(x, slos.evaluate(None)).await?;
+        KnownApps::gather(x.host, slos).await.qualify(&mut spec, &x.host.namespace);
+    }
+    let has_room = with_store(x, slos.put(&name, &spec, x.deadline)).await?;
     has_room.then_some(Empty).ok_or_else(|| {
         Fault::new(&codes::SLO_TOO_MANY, format!("a store has at most {SLOS_MAX} SLOs"))
     })

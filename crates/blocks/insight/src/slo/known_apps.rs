@@ -1,12 +1,13 @@
 //! Whether the apps that an SLO names exist. An SLO of a misspelt app counts nothing, and so never alerts.
 
 use super::status::Slos;
-use crate::api::slos::SloStatus;
+use crate::api::slos::{SloSpec, SloStatus};
 use outrigger_resources::spellings::nearest;
 use outrigger_server::{
     Host,
     problems::{ListedProblem, Severity, running_apps},
     registry::forward::local_hosts,
+    storage_name,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -22,6 +23,22 @@ impl KnownApps {
             names.extend(host.components.load().endpoints.iter().cloned());
         }
         Self(names)
+    }
+
+    /// Adds `namespace` to the plain ids in `spec`. An endpoint has no namespace, so a callee that is known by its plain name stays.
+    pub(crate) fn qualify(&self, spec: &mut SloSpec, namespace: &str) {
+        let mut apps = Vec::new();
+        apps.extend(spec.events.as_mut().map(|events| &mut events.app));
+        apps.extend(spec.workflow.as_mut().map(|workflow| &mut workflow.app));
+        if let Some(calls) = &mut spec.calls {
+            apps.extend(calls.from.as_mut());
+            if !self.0.contains(calls.app.trim()) {
+                apps.push(&mut calls.app);
+            }
+        }
+        for app in apps.into_iter().filter(|app| !app.contains(['/', '.', ':'])) {
+            *app = storage_name(namespace, app.trim());
+        }
     }
 
     /// The problem of `slo`, if it names another app than these.
@@ -42,7 +59,26 @@ impl KnownApps {
 
 #[cfg(test)]
 mod tests {
-    use super::{KnownApps, SloStatus};
+    use super::{KnownApps, SloSpec, SloStatus};
+    use serde_json::json;
+
+    #[test]
+    fn only_plain_ids_of_apps_get_the_namespace() {
+        let known = KnownApps(["bank".to_owned()].into());
+        for (kind, given, expected) in [
+            ("calls", "till", "eu/till"),
+            ("calls", "bank", "bank"),
+            ("calls", "us/till", "us/till"),
+            ("calls", "till.us", "till.us"),
+            ("events", "bank", "eu/bank"),
+            ("workflow", "till", "eu/till"),
+        ] {
+            let mut spec: SloSpec =
+                serde_json::from_value(json!({ kind: { "app": given }, "target": "99%" })).unwrap();
+            known.qualify(&mut spec, "eu");
+            assert_eq!(json!(spec)[kind]["app"], expected);
+        }
+    }
 
     #[test]
     fn an_unknown_app_gets_the_nearest_match() {
