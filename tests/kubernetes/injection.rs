@@ -1,7 +1,7 @@
 //! What an annotated pod gets from the controller, and how it starts and stops with its sidecar.
 
 use crate::{
-    harness::{APP_IMAGE, Namespace, app, until},
+    harness::{APP_IMAGE, Namespace, app, stop_controller, until},
     load::Load,
 };
 use anyhow::{Context, Result, ensure};
@@ -74,7 +74,7 @@ fn a_terminating_app_gets_no_new_calls_and_keeps_its_api() -> Result<()> {
     stock["spec"]["replicas"] = 2.into();
     let spec = &mut stock["spec"]["template"]["spec"];
     // The app outlives the deletion of its pod for as long as the test wants.
-    let wait = "while [ -e /tmp/hold ]; do sleep 1; done";
+    let wait = "while [ -s /tmp/hold ]; do sleep 1; done";
     spec["containers"][0]["lifecycle"] =
         json!({ "preStop": { "exec": { "command": ["sh", "-c", wait] } } });
     spec["terminationGracePeriodSeconds"] = 300.into();
@@ -90,7 +90,7 @@ fn a_terminating_app_gets_no_new_calls_and_keeps_its_api() -> Result<()> {
     until("calls to the pod", || is_called()?.then_some(()).context("it gets none"))?;
 
     let load = Load::also_reading(caller.clone(), &[CALL])?;
-    leaving.exec("app", &["sh", "-c", ": > /tmp/hold"])?;
+    leaving.exec("app", &["sh", "-c", "echo 1 > /tmp/hold"])?;
     namespace.kubectl(&["delete", "pod", &leaving.name, "--wait=false"])?;
     until("the drain", || (!is_called()?).then_some(()).context("it still gets calls"))?;
     for (path, body) in [
@@ -100,8 +100,101 @@ fn a_terminating_app_gets_no_new_calls_and_keeps_its_api() -> Result<()> {
         let response = leaving.sidecar().post(path, &body)?;
         ensure!(response.status == 204, "{path}: {}", response.text());
     }
-    // The command ends with its container, so its outcome says nothing.
-    drop(leaving.exec("app", &["kill", "1"]));
+    // The command may end with its container, so its outcome says nothing.
+    drop(leaving.exec("app", &["sh", "-c", ": > /tmp/hold"]));
     namespace.wait("pods", |pods| !pods.to_string().contains(&leaving.name))?;
     load.finish()?.ensure_no_failure()
+}
+
+#[test]
+fn a_slow_handler_of_a_terminating_pod_runs_once() -> Result<()> {
+    let namespace = Namespace::with_default_components("slow")?;
+    let mut worker = app("worker", &[]);
+    let subscriptions = json!([{ "pubsubname": "pubsub", "topic": "work", "route": "/slow" }]);
+    let container = &mut worker["spec"]["template"]["spec"]["containers"][0];
+    container["env"] = json!([{ "name": "SUBSCRIPTIONS", "value": subscriptions.to_string() }]);
+    container["lifecycle"] = json!({ "preStop": { "exec": { "command": ["sleep", "14"] } } });
+    namespace.apply(&worker)?;
+    // The second pod would get the first event again before it gets its own.
+    for number in [1, 2] {
+        let pod = namespace.ready_pod("app=worker")?;
+        pod.sidecar().post("/v1.0/publish/pubsub/work", &json!(number))?;
+        let seen = until("the event", || {
+            let seen = pod.seen("/slow")?;
+            ensure!(seen.iter().any(|request| request["body"]["data"] == number));
+            Ok(seen)
+        })?;
+        ensure!(seen.len() == 1, "{seen:?}");
+        namespace.kubectl(&["delete", "pod", &pod.name])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn calls_prefer_ready_pods() -> Result<()> {
+    let namespace = Namespace::create("ready")?;
+    let mut stock = app("stock", &[]);
+    stock["spec"]["replicas"] = 2.into();
+    let probe = json!({ "command": ["sh", "-c", "[ ! -s /tmp/unready ]"] });
+    stock["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] =
+        json!({ "exec": probe, "periodSeconds": 1, "timeoutSeconds": 10 });
+    namespace.apply(&stock)?;
+    let caller = namespace.start_app("shop", &[])?.sidecar();
+    namespace.rollout("deployment/stock")?;
+    let pods = namespace.pods("app=stock")?;
+    let until_called = |expected: [bool; 2]| {
+        until("the calls to move", || {
+            let call = |_| Ok(caller.get("/v1.0/invoke/stock/method/count")?.json());
+            let responses: Vec<Value> = (0..30).map(call).collect::<Result<_>>()?;
+            ensure!(responses.iter().all(|it| it["pod"].is_string()), "{responses:?}");
+            let called =
+                [0, 1].map(|index| responses.iter().any(|it| it["pod"] == pods[index].name));
+            ensure!(called == expected, "{called:?}");
+            Ok(())
+        })
+    };
+    for (pod, script, expected) in [
+        (&pods[0], "echo 1 > /tmp/unready", [false, true]),
+        (&pods[1], "echo 1 > /tmp/unready", [true, true]),
+        (&pods[0], ": > /tmp/unready", [true, false]),
+    ] {
+        pod.exec("app", &["sh", "-c", script])?;
+        until_called(expected)?;
+    }
+    let outage = stop_controller()?;
+    until_called([true, false])?;
+    outage.end()
+}
+
+#[test]
+fn commands_in_the_sidecar_know_its_secrets_and_its_namespace() -> Result<()> {
+    let namespace = Namespace::with_default_components("commands")?;
+    namespace.kubectl(&["create", "secret", "generic", "login", "--from-literal=key=swordfish"])?;
+    let header = json!({ "name": "x-key", "secretKeyRef": { "name": "login", "key": "key" } });
+    namespace.apply(json!({
+        "apiVersion": "dapr.io/v1alpha1",
+        "kind": "HTTPEndpoint",
+        "metadata": { "name": "echo" },
+        "spec": { "baseUrl": "http://127.0.0.1:8080", "headers": [header] },
+    }))?;
+    let pod = namespace.start_app("shop", &[])?;
+    let report = pod.exec("daprd", &["outrigger", "doctor"])?;
+    ensure!(report.contains("resources can be used"), "{report}");
+
+    for callee in ["shop", "echo"] {
+        let slo = json!({
+            "apiVersion": "outrigger.dev/v1",
+            "kind": "SLO",
+            "metadata": { "name": callee },
+            "spec": { "calls": { "app": callee, "from": "shop" }, "target": "99%" },
+        });
+        pod.sidecar().get(&format!("/v1.0/invoke/{callee}/method/hello"))?;
+        let script = format!("echo '{slo}' | outrigger slo apply -f -");
+        until("the call to be counted", || {
+            let output = pod.exec("daprd", &["sh", "-c", &script])?;
+            ensure!(output.contains("operations so far"), "{output}");
+            Ok(())
+        })?;
+    }
+    Ok(())
 }

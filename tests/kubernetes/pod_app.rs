@@ -5,6 +5,7 @@
 //! | `/sidecar/REST` | that of the sidecar for `/REST`; 502 if the sidecar is down |
 //! | `/seen/REST` | the requests for `/REST` so far |
 //! | `/dapr/subscribe`, `/dapr/config` | the variables `SUBSCRIPTIONS` and `ACTORS` |
+//! | `/slow` | as below, after 12 seconds |
 //! | any other | a description of the request, which also acknowledges an event |
 
 use anyhow::Result;
@@ -15,11 +16,15 @@ use std::{
     env, fs,
     net::Ipv4Addr,
     sync::{Mutex, PoisonError},
+    thread,
+    time::Duration,
 };
 
 const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 /// Headers that describe one connection, and are not passed on.
 const HOP_HEADERS: [&str; 4] = ["connection", "content-length", "host", "transfer-encoding"];
+/// Longer than a runtime drains by default.
+const SLOW: Duration = Duration::from_secs(12);
 
 fn main() -> Result<()> {
     // The first process of a container ignores the signal unless it asks for it.
@@ -56,6 +61,10 @@ fn respond(request: &Incoming, seen: &Mutex<Vec<Value>>) -> Reply {
             description.to_string()
         }
     };
+    drop(seen);
+    if request.path == "/slow" {
+        thread::sleep(SLOW);
+    }
     Reply::status(200).with("content-type", "application/json").body(body)
 }
 

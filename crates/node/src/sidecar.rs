@@ -64,6 +64,8 @@ pub struct Sidecar {
     stop: CancellationToken,
     serving: TaskTracker,
     ready: watch::Sender<bool>,
+    /// Whether Kubernetes counts its pod as ready, if it has a feed.
+    is_pod_ready: Option<watch::Receiver<bool>>,
     state: Mutex<State>,
     /// Notified when the app becomes callable or stops being callable.
     changed: Option<Arc<Notify>>,
@@ -147,6 +149,7 @@ impl Sidecar {
             stop: CancellationToken::new(),
             serving: TaskTracker::new(),
             ready: watch::Sender::new(false),
+            is_pod_ready: node.feed().map(|feed| feed.is_pod_ready.subscribe()),
             state: Mutex::new(state),
             changed: node.engines.peers().map(|peers| peers.apps_changed()),
             registered: node.registered.clone(),
@@ -155,8 +158,7 @@ impl Sidecar {
         sidecar.apply_profile();
         sidecar.follow_store(node);
         sidecar.serve(listeners);
-        sidecar
-            .spawn("app profile", follow_profile(Arc::downgrade(&sidecar), sidecar.stop.clone()));
+        sidecar.follow_profile();
         sidecar.host.health.set_outbound_ready(true);
         Ok(sidecar)
     }
@@ -331,6 +333,7 @@ impl Sidecar {
         let callable = channel.filter(|channel| state.attached || channel.port.is_some());
         let mut profile = self.host.metadata.profile().borrow().clone();
         profile.ready &= state.is_app_healthy();
+        profile.weight = self.weight();
         Some(App {
             lacks_metrics: self.ports().metrics.is_none(),
             profile,
@@ -353,8 +356,28 @@ impl Sidecar {
     }
 
     fn apply_weight(&self, state: &State) {
-        let weight = self.host.metadata.profile().borrow().weight;
-        self.host.directory.set_weight(&state.registration, weight);
+        self.host.directory.set_weight(&state.registration, self.weight());
+    }
+
+    /// The app's share of the calls. A pod that is not ready has none, but stays callable as a last resort: its probe may depend
+    /// on a call, and nobody reports that it has become ready while the controller is down.
+    fn weight(&self) -> u32 {
+        let is_pod_ready = self.is_pod_ready.as_ref().is_none_or(|it| *it.borrow());
+        if is_pod_ready { self.host.metadata.profile().borrow().weight } else { 0 }
+    }
+
+    fn follow_profile(self: &Arc<Self>) {
+        let profile = self.host.metadata.profile();
+        self.spawn(
+            "app profile",
+            publish_profile(Arc::downgrade(self), profile, self.stop.clone()),
+        );
+        if let Some(readiness) = self.is_pod_ready.clone() {
+            self.spawn(
+                "pod readiness",
+                publish_profile(Arc::downgrade(self), readiness, self.stop.clone()),
+            );
+        }
     }
 
     /// Signals that the app's registry entry has changed.
@@ -559,15 +582,16 @@ impl fmt::Debug for Sidecar {
     }
 }
 
-/// Notifies other runtimes whenever the app changes its profile.
-async fn follow_profile(sidecar: Weak<Sidecar>, stop: CancellationToken) {
-    let Some(mut profile) = sidecar.upgrade().map(|sidecar| sidecar.host.metadata.profile()) else {
-        return;
-    };
+/// Applies the app's profile and notifies other runtimes whenever `source` changes.
+async fn publish_profile<T: Send + Sync>(
+    sidecar: Weak<Sidecar>,
+    mut source: watch::Receiver<T>,
+    stop: CancellationToken,
+) {
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            changed = profile.changed() => if changed.is_err() { return },
+            changed = source.changed() => if changed.is_err() { return },
         }
         let Some(sidecar) = sidecar.upgrade() else { return };
         sidecar.apply_profile();

@@ -12,6 +12,7 @@ mod examine;
 mod follow;
 mod hold;
 pub(crate) mod last_good;
+mod readiness;
 mod replicas;
 mod stream;
 mod summary;
@@ -56,6 +57,7 @@ pub(crate) struct Resources {
     standings: watch::Sender<Vec<Arc<tracked::Standing>>>,
     sidecars: tally::Sidecars,
     replicas: replicas::Replicas,
+    readiness: readiness::Readiness,
     reviews: Semaphore,
     /// Notified once, when the replica may become ready.
     pub(crate) listed: Notify,
@@ -69,6 +71,7 @@ pub(crate) fn start(
 ) -> Arc<Resources> {
     let resources = Arc::new(Resources {
         replicas: replicas::Replicas::new(&context),
+        readiness: readiness::Readiness::watch(&context.api),
         context,
         check,
         views: watch::Sender::new(None),

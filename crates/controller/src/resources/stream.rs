@@ -25,7 +25,7 @@ use outrigger_kubernetes::{
 use std::{sync::Arc, time::Duration};
 
 const TOKEN_REVIEW: Kind = Kind::new("authentication.k8s.io", "v1", "TokenReview", "tokenreviews");
-const POD: Kind = Kind::new("", "v1", "Pod", "pods");
+pub(super) const POD: Kind = Kind::new("", "v1", "Pod", "pods");
 const HELLO_BYTES_MAX: usize = 4096;
 /// How many lines may wait for the network.
 const QUEUED_LINES_MAX: usize = 16;
@@ -167,7 +167,12 @@ async fn send(
     let mut sent = Arc::<View>::default();
     let mut sent_defaults = None;
     let mut heartbeat = world.sleep(HEARTBEAT_INTERVAL);
+    let mut readiness = resources.readiness.clone();
     while namespaces.is_served(&subscriber.namespace) {
+        // Before the first set, so that a new pod never starts as ready.
+        if let Some(is_ready) = readiness.take_change(subscriber) {
+            sender.send_data(feed::line(&Frame::PodReady(is_ready))).await?;
+        }
         let view = views.borrow_and_update().as_ref().and_then(|it| it.of(&subscriber.namespace));
         if let Some(view) = view.filter(|it| it.is_complete_for(subscriber)) {
             let mut defaults = Vec::new();
@@ -200,6 +205,7 @@ async fn send(
         tokio::select! {
             _ = views.changed() => {}
             () = namespaces.changed() => {}
+            () = readiness.changed(subscriber) => {}
             () = &mut heartbeat => {
                 sender.send_data(Bytes::from_static(HEARTBEAT)).await?;
                 heartbeat = world.sleep(HEARTBEAT_INTERVAL);

@@ -75,6 +75,8 @@ pub enum Frame {
     Version(Version),
     /// Removes the resource with this key.
     Remove(String),
+    /// Whether Kubernetes counts the sidecar's pod as ready. It is no part of a set, and applies at once.
+    PodReady(bool),
     /// What has been sent is a consistent set.
     Complete {
         /// Names the set in a [`Report`] on the same connection.

@@ -62,6 +62,7 @@ impl Assembler {
                 offer.versions.push(Arc::new(version));
             }
             Frame::Remove(key) => drop(self.offers.remove(&key)),
+            Frame::PodReady(_) => {}
             Frame::Complete { revision, defaults } => {
                 return Ok(Some(Set { revision, offers: self.offers.clone(), defaults }));
             }

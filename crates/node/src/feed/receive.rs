@@ -5,8 +5,8 @@ use crate::resources::DEFAULTS;
 use bytes::Bytes;
 use outrigger_kernel::World;
 use outrigger_kubernetes::feed::{
-    self, Assembler, Client, FeedError, HEARTBEAT, HEARTBEAT_INTERVAL, Hello, Lines, Offer, Set,
-    Upstream,
+    self, Assembler, Client, FeedError, Frame, HEARTBEAT, HEARTBEAT_INTERVAL, Hello, Lines, Offer,
+    Set, Upstream,
 };
 use outrigger_resilience::Pauses;
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -67,7 +67,10 @@ impl Feed {
     ) -> Result<Infallible, FeedError> {
         let mut assembler = Assembler::default();
         loop {
-            if let Some(set) = assembler.push(lines.read(world).await?)? {
+            let frame: Frame = lines.read(world).await?;
+            if let Frame::PodReady(is_ready) = frame {
+                self.is_pod_ready.send_replace(is_ready);
+            } else if let Some(set) = assembler.push(frame)? {
                 self.receive(connection, set);
             }
         }

@@ -38,6 +38,9 @@ use processes::{ProcessEvent, Processes};
 use std::{future::pending, process::ExitCode, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
+/// How long a native sidecar goes on draining after its app has exited, to store the last results.
+const DRAIN_AFTER_APP_EXIT: Duration = Duration::from_secs(5);
+
 /// The behaviour that differs between `run` and `sidecar`.
 #[derive(Clone, Debug)]
 pub(crate) struct RunOptions {
@@ -305,7 +308,9 @@ impl StartedRuntime {
         let world = Arc::clone(&self.world);
         let deadline = Deadline::after(&*world, grace);
         let left = |least| deadline.remaining(world.mono()).max(Duration::from_millis(least));
-        if !failed {
+        if let Some(signals) = app_exit {
+            drain_until_app_exits(&self.node, &*world, deadline, signals).await;
+        } else if !failed {
             // Apps that have exited finish nothing, so their work moves to other instances at once.
             let has_exited = matches!(reason, ShutdownReason::Apps(_));
             let soon = Deadline::after(&*world, Duration::from_secs(1)).earliest(deadline);
@@ -313,9 +318,6 @@ impl StartedRuntime {
             // Calls finish first, since an app that exits at once on SIGTERM would drop them. They get only half of the
             // remaining time, so that a stuck call does not prevent a graceful shutdown.
             self.node.finish_calls(Deadline::after(&*world, left(0) / 2)).await;
-        }
-        if let Some(signals) = app_exit {
-            signals.end().await;
         }
         self.processes.stop(left(500)).await;
         self.node.stop_serving(Deadline::after(&*world, left(3_000))).await;
@@ -335,6 +337,31 @@ impl StartedRuntime {
         }
         tracing::info!(scope = "dapr.runtime", "Daprd shutdown gracefully");
         code.into()
+    }
+}
+
+/// Drains until `deadline`, and returns only after the signal that the app has exited.
+async fn drain_until_app_exits(
+    node: &Node,
+    world: &dyn World,
+    deadline: Deadline,
+    signals: &mut Signals,
+) {
+    let mut drain = Box::pin(async {
+        node.stop_intake(deadline).await;
+        node.finish_calls(deadline).await;
+    });
+    tokio::select! {
+        () = &mut drain => {
+            signals.end().await;
+            return;
+        }
+        _ = signals.end() => {}
+    }
+    // The deadline may be an hour away, and what still waits for the app will never finish.
+    let soon = Deadline::after(world, DRAIN_AFTER_APP_EXIT);
+    if within(world, soon, drain).await.is_err() {
+        node.stop_intake(soon).await;
     }
 }
 

@@ -16,6 +16,10 @@ pub(super) const SOCKETS: &str = "outrigger-sockets";
 const SOCKETS_DIR: &str = "/var/run/dapr-sockets";
 /// The user of the image, for pods that would have the sidecar run as root.
 const USER: u32 = 65532;
+/// Kubernetes' default for `terminationGracePeriodSeconds`.
+const DEFAULT_GRACE_PERIOD_SECONDS: u64 = 30;
+/// The end of a pod's grace period, which the sidecar needs after its drain.
+pub(super) const EXIT_SECONDS: u64 = 5;
 
 /// What differs between `k8s inject` and the controller.
 pub(super) struct Base {
@@ -59,8 +63,8 @@ impl Sidecar {
         mount(spec, &mut container, annotations)?;
         let drain =
             ["shutdown.block", "shutdown.grace"].into_iter().filter_map(|key| layers.duration(key));
-        let needed = drain.fold(5_u64, |sum, time| sum.saturating_add(time.as_secs()));
-        if needed > spec["terminationGracePeriodSeconds"].as_u64().unwrap_or(30) {
+        let needed = drain.fold(EXIT_SECONDS, |sum, time| sum.saturating_add(time.as_secs()));
+        if needed > grace_period_seconds(spec) {
             spec["terminationGracePeriodSeconds"] = needed.into();
         }
         let is_native = annotations.parse("enable-native-sidecar", spellings::switch)?;
@@ -75,6 +79,10 @@ impl Sidecar {
             variable("DAPR_GRPC_PORT", &grpc.to_string()),
         ]
     }
+}
+
+pub(super) fn grace_period_seconds(spec: &Value) -> u64 {
+    spec["terminationGracePeriodSeconds"].as_u64().unwrap_or(DEFAULT_GRACE_PERIOD_SECONDS)
 }
 
 /// Adds `container` to the pod. A native sidecar starts before the app and stops after it.

@@ -34,6 +34,7 @@ const DAPR_VOLUMES: [&str; 2] = ["dapr-identity-token", "dapr-unix-domain-socket
 /// How long a sidecar may wait for its resources and its certificate. A restart does not help, and its backoff delays the repair.
 const START_SECONDS_MAX: u64 = 3_600;
 const CONSOLE_PORT: u16 = 3580;
+const DRAIN_VARIABLE: &str = "OUTRIGGER__SHUTDOWN__GRACE";
 /// `ID-dapr` has to fit into the 63 characters of a Service's name.
 const APP_ID_CHARS_MAX: usize = 58;
 
@@ -110,6 +111,7 @@ impl Injector {
         self.apply_defaults(&mut sidecar.container);
         add_missing(spec, "imagePullSecrets", &connection.image_pull_secrets())?;
         add_ports(spec, &mut sidecar)?;
+        fit_drain(spec, &mut sidecar)?;
         if sidecar.is_native {
             order_start_and_stop(spec, &mut sidecar.container)?;
         }
@@ -233,6 +235,18 @@ fn add_ports(spec: &Value, Sidecar { container, layers, .. }: &mut Sidecar) -> R
         )?;
     }
     Ok(())
+}
+
+/// Gives work in flight the pod's grace period. Work that is given up while the app still runs it would run twice.
+fn fit_drain(spec: &Value, Sidecar { container, layers, .. }: &mut Sidecar) -> Result<(), Failure> {
+    if layers.is_set("shutdown.grace") {
+        return Ok(());
+    }
+    let blocked = layers.duration("shutdown.block").unwrap_or_default().as_secs();
+    let seconds = sidecar::grace_period_seconds(spec)
+        .saturating_sub(blocked)
+        .saturating_sub(sidecar::EXIT_SECONDS);
+    add_missing(container, "env", &[variable(DRAIN_VARIABLE, &seconds.to_string())])
 }
 
 fn order_start_and_stop(spec: &Value, container: &mut Value) -> Result<(), Failure> {

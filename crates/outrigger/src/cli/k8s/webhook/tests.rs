@@ -193,3 +193,23 @@ fn a_pod_that_could_not_run_is_refused() {
         assert!(failure.what().contains(reason), "{failure}");
     }
 }
+
+#[test]
+fn the_drain_fills_the_grace_period_unless_an_annotation_sets_it() {
+    for (period, annotation, expected) in [
+        (None, None, Some("25")),
+        (Some(600), None, Some("595")),
+        (Some(1), None, Some("5")),
+        (None, Some(("block-shutdown-duration", "10s")), Some("15")),
+        (None, Some(("graceful-shutdown-seconds", "-1")), Some("25")),
+        (None, Some(("graceful-shutdown-seconds", "2")), None),
+        (None, Some(("env", "OUTRIGGER__SHUTDOWN__GRACE=3")), Some("3")),
+    ] {
+        let mut pod = pod(annotation.as_slice());
+        pod["spec"]["terminationGracePeriodSeconds"] = json!(period);
+        admit(&mut pod, &[]);
+        let env = items(&pod["spec"]["initContainers"][0]["env"]);
+        let drain = env.iter().find(|it| it["name"] == super::DRAIN_VARIABLE);
+        assert_eq!(drain.and_then(|it| it["value"].as_str()), expected, "{annotation:?}");
+    }
+}
