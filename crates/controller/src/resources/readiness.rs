@@ -12,6 +12,8 @@ use serde_json::Value;
 #[derive(Clone)]
 pub(super) struct Readiness {
     pods: Watched,
+    /// What holds until the watch has the pod.
+    fetched: Option<bool>,
     reported: Option<bool>,
 }
 
@@ -22,7 +24,13 @@ impl Readiness {
             trim: Some(|pod| *pod = is_ready(pod).into()),
             ..Selection::default()
         };
-        Self { pods: api.watch(POD, selection), reported: None }
+        Self { pods: api.watch(POD, selection), fetched: None, reported: None }
+    }
+
+    /// The clone for the feed of `pod`, which has just been fetched.
+    pub(super) fn for_pod(&self, pod: Option<&Value>) -> Self {
+        let watched = pod.filter(|pod| pod["metadata"]["labels"][INJECTED_LABEL].is_string());
+        Self { fetched: watched.map(is_ready), ..self.clone() }
     }
 
     /// Whether the subscriber's pod is ready, if that is known and has not been reported yet.
@@ -39,7 +47,8 @@ impl Readiness {
     }
 
     fn change(&self, subscriber: &Subscriber) -> Option<bool> {
-        let is_ready = self.pods.get(&subscriber.namespace, &subscriber.pod)?.as_bool()?;
+        let watched = self.pods.get(&subscriber.namespace, &subscriber.pod);
+        let is_ready = watched.and_then(|it| it.as_bool()).or(self.reported).or(self.fetched)?;
         (self.reported != Some(is_ready)).then_some(is_ready)
     }
 }

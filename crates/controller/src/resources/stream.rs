@@ -2,6 +2,7 @@
 
 use super::{
     Resources,
+    readiness::Readiness,
     view::{Subscriber, View},
 };
 use crate::{
@@ -95,6 +96,7 @@ pub(super) async fn open(
     let object = context.api.get(POD, &pod.namespace, &pod.name).await?;
     drop(turn);
     let app_id = pod.app_id(object.as_ref())?;
+    let readiness = resources.readiness.for_pod(object.as_ref());
     let is_gateway =
         object.is_some_and(|it| it["metadata"]["labels"][feed::GATEWAY_LABEL].is_string());
     let mut lines = Lines::new(body);
@@ -108,13 +110,15 @@ pub(super) async fn open(
     let subscriber =
         Subscriber { namespace: pod.namespace, pod: pod.name, app_id, is_gateway, hello };
     let (sender, body) = Channel::<Bytes>::new(QUEUED_LINES_MAX);
-    resources.spawn("feed", run(Arc::clone(resources), Arc::new(subscriber), lines, sender));
+    let feeding = run(Arc::clone(resources), Arc::new(subscriber), readiness, lines, sender);
+    resources.spawn("feed", feeding);
     Ok(Response::new(body.boxed_unsync()))
 }
 
 async fn run(
     resources: Arc<Resources>,
     subscriber: Arc<Subscriber>,
+    readiness: Readiness,
     mut lines: Lines,
     sender: Sender<Bytes>,
 ) {
@@ -133,7 +137,7 @@ async fn run(
     };
     tokio::select! {
         error = receiving => tracing::debug!(%error, pod = subscriber.pod, "a feed has ended"),
-        _ = send(&resources, &subscriber, sender) => {}
+        _ = send(&resources, &subscriber, readiness, sender) => {}
         () = dismissed.cancelled() => {}
         () = world.sleep(lifetime) => {}
     }
@@ -159,6 +163,7 @@ pub(super) async fn end_all_while_cut_off(resources: Arc<Resources>) {
 async fn send(
     resources: &Resources,
     subscriber: &Subscriber,
+    mut readiness: Readiness,
     mut sender: Sender<Bytes>,
 ) -> Result<(), SendError> {
     let world = &*resources.context.world;
@@ -167,7 +172,6 @@ async fn send(
     let mut sent = Arc::<View>::default();
     let mut sent_defaults = None;
     let mut heartbeat = world.sleep(HEARTBEAT_INTERVAL);
-    let mut readiness = resources.readiness.clone();
     while namespaces.is_served(&subscriber.namespace) {
         // Before the first set, so that a new pod never starts as ready.
         if let Some(is_ready) = readiness.take_change(subscriber) {

@@ -38,7 +38,7 @@ use processes::{ProcessEvent, Processes};
 use std::{future::pending, process::ExitCode, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
-/// How long a native sidecar goes on draining after its app has exited, to store the last results.
+/// How long a step of the shutdown of a native sidecar may take after its app has exited.
 const DRAIN_AFTER_APP_EXIT: Duration = Duration::from_secs(5);
 
 /// The behaviour that differs between `run` and `sidecar`.
@@ -308,6 +308,7 @@ impl StartedRuntime {
         let world = Arc::clone(&self.world);
         let deadline = Deadline::after(&*world, grace);
         let left = |least| deadline.remaining(world.mono()).max(Duration::from_millis(least));
+        let step_max = if app_exit.is_some() { DRAIN_AFTER_APP_EXIT } else { Duration::MAX };
         if let Some(signals) = app_exit {
             drain_until_app_exits(&self.node, &*world, deadline, signals).await;
         } else if !failed {
@@ -320,9 +321,10 @@ impl StartedRuntime {
             self.node.finish_calls(Deadline::after(&*world, left(0) / 2)).await;
         }
         self.processes.stop(left(500)).await;
-        self.node.stop_serving(Deadline::after(&*world, left(3_000))).await;
-        self.node.finish_publishing(Deadline::after(&*world, left(1_000))).await;
-        self.node.flush_spans(left(1_000)).await;
+        self.node.stop_serving(Deadline::after(&*world, left(3_000).min(step_max))).await;
+        self.node.finish_publishing(Deadline::after(&*world, left(1_000).min(step_max))).await;
+        self.node.flush_spans(left(1_000).min(step_max)).await;
+        // Not shortened: its brokers may have events in flight at other instances that are draining too.
         self.node.close_store(left(1_000)).await;
         drop(self.announcement.take());
         if failed {

@@ -18,8 +18,8 @@ const SOCKETS_DIR: &str = "/var/run/dapr-sockets";
 const USER: u32 = 65532;
 /// Kubernetes' default for `terminationGracePeriodSeconds`.
 const DEFAULT_GRACE_PERIOD_SECONDS: u64 = 30;
-/// The end of a pod's grace period, which the sidecar needs after its drain.
-pub(super) const EXIT_SECONDS: u64 = 5;
+/// The least by which a pod's grace period exceeds the drain.
+const EXIT_SECONDS: u64 = 5;
 
 /// What differs between `k8s inject` and the controller.
 pub(super) struct Base {

@@ -34,6 +34,8 @@ const DAPR_VOLUMES: [&str; 2] = ["dapr-identity-token", "dapr-unix-domain-socket
 /// How long a sidecar may wait for its resources and its certificate. A restart does not help, and its backoff delays the repair.
 const START_SECONDS_MAX: u64 = 3_600;
 const CONSOLE_PORT: u16 = 3580;
+/// Covers the six seconds that ports, publishers, spans and the store get after a drain that has used all its time.
+const AFTER_DRAIN_SECONDS: u64 = 7;
 const DRAIN_VARIABLE: &str = "OUTRIGGER__SHUTDOWN__GRACE";
 /// `ID-dapr` has to fit into the 63 characters of a Service's name.
 const APP_ID_CHARS_MAX: usize = 58;
@@ -245,7 +247,8 @@ fn fit_drain(spec: &Value, Sidecar { container, layers, .. }: &mut Sidecar) -> R
     let blocked = layers.duration("shutdown.block").unwrap_or_default().as_secs();
     let seconds = sidecar::grace_period_seconds(spec)
         .saturating_sub(blocked)
-        .saturating_sub(sidecar::EXIT_SECONDS);
+        .saturating_sub(AFTER_DRAIN_SECONDS)
+        .max(layers.duration("shutdown.grace").unwrap_or_default().as_secs());
     add_missing(container, "env", &[variable(DRAIN_VARIABLE, &seconds.to_string())])
 }
 

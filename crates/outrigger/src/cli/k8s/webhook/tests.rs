@@ -197,11 +197,11 @@ fn a_pod_that_could_not_run_is_refused() {
 #[test]
 fn the_drain_fills_the_grace_period_unless_an_annotation_sets_it() {
     for (period, annotation, expected) in [
-        (None, None, Some("25")),
-        (Some(600), None, Some("595")),
+        (None, None, Some("23")),
+        (Some(600), None, Some("593")),
         (Some(1), None, Some("5")),
-        (None, Some(("block-shutdown-duration", "10s")), Some("15")),
-        (None, Some(("graceful-shutdown-seconds", "-1")), Some("25")),
+        (None, Some(("block-shutdown-duration", "10s")), Some("13")),
+        (None, Some(("graceful-shutdown-seconds", "-1")), Some("23")),
         (None, Some(("graceful-shutdown-seconds", "2")), None),
         (None, Some(("env", "OUTRIGGER__SHUTDOWN__GRACE=3")), Some("3")),
     ] {
