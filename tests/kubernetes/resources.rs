@@ -207,7 +207,7 @@ fn the_pods_of_an_app_never_keep_their_actors_in_two_stores() -> Result<()> {
     let mut shop = app("shop", &[]);
     shop["spec"]["template"]["spec"]["containers"][0]["env"] =
         json!([{ "name": "ACTORS", "value": r#"{"entities":["cart"]}"# }]);
-    namespace.apply(shop)?;
+    namespace.apply(&shop)?;
     let first = namespace.ready_pod("app=shop")?;
     until("an actor to run", || {
         ensure!(first.sidecar().post("/v1.0/actors/cart/1/method/add", &json!({}))?.status == 200);
@@ -229,7 +229,9 @@ fn the_pods_of_an_app_never_keep_their_actors_in_two_stores() -> Result<()> {
     assert_eq!(namespace.pods("app=shop")?.iter().filter(|it| it.is_ready()).count(), 1);
     scale("0")?;
     status(&namespace, "component/carts", "Loaded", "0/0")?;
-    scale("1")?;
+    shop["spec"]["template"]["metadata"]["annotations"]["dapr.io/env"] =
+        "OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS=true".into();
+    namespace.apply(&shop)?;
     save(&namespace.ready_pod("app=shop")?, "carts")
 }
 

@@ -1,9 +1,10 @@
-//! Keeps the actors of an app in one state store for as long as the app runs.
+//! Keeps the actors of an app in one state store, until an operator moves them.
 //!
 //! The record of the pods that host actors decides. Unlike a hold, it is there before any change, and outlasts a deleted Component.
+//! It also holds for an app that seems stopped, since a silent pod may still run.
 
 use super::{Cause, Rejection};
-use crate::{Node, components::backend::Backend, leftovers::runs_elsewhere, logging::NOTICE};
+use crate::{Node, components::backend::Backend};
 use outrigger_actors::api::{forget_store, recorded_store};
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::StoreFault;
@@ -25,30 +26,23 @@ pub(crate) async fn recorded(node: &Node, app: &str) -> Result<Option<String>, R
     ask(node, recorded_store(&space, app)).await
 }
 
-/// Only the first pod of an app may start with another store.
-pub(super) async fn admit_start(
-    node: &Node,
-    app: &str,
-    components: &Components,
-) -> Result<(), Rejection> {
-    let Some(store) = of(components) else { return Ok(()) };
-    let Some(used) = recorded(node, app).await?.filter(|it| it != store) else { return Ok(()) };
-    if runs_elsewhere(node, app).await {
-        return Err(objection(&used, store));
+/// The store to which a new pod must keep. With `--allow-leftovers` there is none, for later pods either.
+pub(super) async fn required_at_start(node: &Node, app: &str) -> Result<Option<String>, Rejection> {
+    if node.settings.allows_leftovers
+        && let Ok(space) = node.engines.space(Backend::Engine)
+    {
+        return ask(node, forget_store(&space, app)).await.map(|()| None);
     }
-    // The app may have no actors any more. Then nothing would replace the record, and it would keep all further pods out.
-    if let Ok(space) = node.engines.space(Backend::Engine) {
-        ask(node, forget_store(&space, app)).await?;
-    }
-    tracing::warn!(target: NOTICE, "actors now use the store {store}, and do not find their state from {used} unless it was copied");
-    Ok(())
+    recorded(node, app).await
 }
 
-pub(crate) fn objection(used: &str, store: &str) -> Rejection {
+/// Fails unless `components` give actors the store that they have `used`.
+pub(crate) fn check(used: Option<&str>, components: &Components) -> Result<(), Rejection> {
+    let Some(used) = used.filter(|it| of(components) != Some(*it)) else { return Ok(()) };
     let reason = format!(
-        "its actors have their state in {used}; to move them to {store}, scale the app to zero until its resources are ready"
+        "its actors have their state in {used}; to leave that store, scale the app to zero until its resources are ready, and start it once with dapr.io/env: OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS=true"
     );
-    Rejection { key: None, reason, cause: Cause::Objection }
+    Err(Rejection { key: None, reason, cause: Cause::Objection })
 }
 
 async fn ask<T>(

@@ -79,22 +79,29 @@ impl Starter<'_> {
     }
 
     /// Builds a selection that this pod has not run before, and checks that it can run beside the app's other pods.
-    async fn build_new(&self, selection: &Selection) -> Result<(Staged, Built), Rejection> {
-        let Self { feed, node, app } = *self;
+    async fn build_new(
+        &self,
+        selection: &Selection,
+        store_of_actors: Option<&str>,
+    ) -> Result<(Staged, Built), Rejection> {
+        let Self { feed, node, .. } = *self;
         let (staged, built) = self.build(selection).await?;
         renamed_sagas::refuse_both_names(node, &built.components, |_, _| false)
             .map_err(|it| feed.rejection(it))?;
-        let name = storage_name(&app.namespace, &app.id);
-        Box::pin(actor_store::admit_start(node, &name, &built.components)).await?;
+        actor_store::check(store_of_actors, &built.components)?;
         Ok((staged, built))
     }
 
     async fn choose(&self, choice: &mut Choice<'_>) -> Result<(Staged, Built), Rejection> {
+        // Read first, so that a slow store is not taken for the fault of a resource.
+        let name = storage_name(&self.app.namespace, &self.app.id);
+        let store_of_actors = Box::pin(actor_store::required_at_start(self.node, &name)).await?;
+        let store_of_actors = store_of_actors.as_deref();
         // The newest selection that can be built, although a component of it does not work.
         let mut last_resort = None;
         loop {
             let selection = choice.selection()?;
-            let rejection = match self.build_new(&selection).await {
+            let rejection = match self.build_new(&selection, store_of_actors).await {
                 Ok(first) => {
                     let Some(doubt) = self.doubt(&first.1.components, choice).await else {
                         return Ok(first);
@@ -105,7 +112,7 @@ impl Starter<'_> {
                 Err(rejection) => rejection,
             };
             if !choice.step_back(&rejection) {
-                return self.build_new(&last_resort.ok_or(rejection)?).await;
+                return self.build_new(&last_resort.ok_or(rejection)?, store_of_actors).await;
             }
         }
     }

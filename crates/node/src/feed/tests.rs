@@ -51,7 +51,7 @@ impl Pod {
         )
     }
 
-    /// A pod whose app hosts actors in the store `old`. Other pods do not see it until it joins the registry.
+    /// A pod whose app hosts actors in the store `old`.
     async fn with_actors(folder: &Path) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -383,8 +383,7 @@ async fn a_saga_is_not_renamed_in_two_steps_unless_the_names_divide_the_events()
 #[tokio::test]
 async fn a_new_pod_keeps_to_the_actor_store_of_the_running_ones() {
     let folder = tempfile::tempdir().unwrap();
-    let first = Pod::with_actors(folder.path()).await;
-    first.node.join_registry().await;
+    let _first = Pod::with_actors(folder.path()).await;
     let other = component("statestore", &[(1, &store("false"))]);
     let mut unmarked = component("old", &[(2, &store("false")), (1, &store("true"))]);
     for (name, held_for) in [("early", vec![]), ("late", vec!["shop".to_owned()])] {
@@ -397,14 +396,24 @@ async fn a_new_pod_keeps_to_the_actor_store_of_the_running_ones() {
 }
 
 #[tokio::test]
-async fn an_app_that_does_not_run_gets_another_actor_store_for_all_its_pods() {
+async fn actors_leave_their_store_only_on_request() {
     let folder = tempfile::tempdir().unwrap();
-    let _unseen = Pod::with_actors(folder.path()).await;
+    let mut first = Pod::with_actors(folder.path()).await;
+    let unmarked = component("old", &[(2, &store("false"))]);
+    let other = component("other", &[(1, &store("false"))]);
+    assert_eq!(first.send(&[&unmarked, &other]).await.objections, ["Component/old"]);
+
+    let new = component("new", &[(1, &store("true"))]);
+    let request = [("OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS", "true")];
     let mut pods = Vec::new();
-    for name in ["second", "third"] {
-        let mut pod = Pod::among(folder.path(), name, &[]);
-        assert_eq!(pod.send(&[&component("new", &[(1, &store("true"))])]).await.waits, None);
-        pod.node.join_registry().await;
+    for (name, variables, offers, starts) in [
+        ("without", &[][..], &[][..], false),
+        ("unasked", &[], &[&new], false),
+        ("asked", &request, &[&new], true),
+        ("later", &[], &[&new], true),
+    ] {
+        let mut pod = Pod::among(folder.path(), name, variables);
+        assert_eq!(pod.send(offers).await.waits.is_none(), starts, "{name}");
         pods.push(pod);
     }
 }

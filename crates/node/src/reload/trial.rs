@@ -125,18 +125,22 @@ impl Trial<'_> {
         new: &Components,
         selection: &Selection,
     ) -> Result<(), Rejection> {
-        let Some(store) = actor_store::of(new) else { return Ok(()) };
+        let store = actor_store::of(new);
         let host = self.known.sidecar.host();
         let mut used = outrigger_actors::api::store_in_use(host);
         // Other pods may host actors, although the app of this one has not started yet.
-        if used.is_none() && actor_store::of(working) != Some(store) {
+        if used.is_none() && actor_store::of(working) != store {
             used = actor_store::recorded(self.node, &host.storage_name()).await?;
         }
-        if let Some(used) = used.filter(|it| it != store) {
-            return Err(actor_store::objection(&used, store));
+        // Taking a store from an app must not wait. Its actors then fail, and new pods do not start.
+        let is_revoked =
+            store.is_none() && new.registered.iter().all(|it| Some(&it.name) != used.as_ref());
+        if !is_revoked {
+            actor_store::check(used.as_deref(), new)?;
         }
         // The store that the actors are meant to get may be the one that is missing.
-        if store != among(working)
+        if let Some(store) = store
+            && store != among(working)
             && !self.touches(&component_key(store))
             && let Some(key) = self.plan.lagging(COMPONENT, selection).next()
         {
