@@ -65,10 +65,10 @@ pub use app_health::{AppHealth, Health, Probe, ProbeSettings, http_probe};
 pub use body::{Body, BoxError};
 pub use caller_limits::{CallerBulkhead, CallerLimits, CallerRateLimit, LimitKey};
 pub use directory::{
-    AppChannel, AppProtocol, AppTarget, Base, Border, CallGrant, PODS_SUFFIX, app_namespace, CallbackTest, Cells,
-    ChannelSettings, Directory, HttpEndpoint, Instances, Lookup, LookupSettings, PeerInstance,
-    ProvenNamespace, Registration, RequestFilter, ResponseHook, RuntimeService, Target,
-    UnknownProtocol, split_invocation,
+    AppChannel, AppProtocol, AppTarget, Base, Border, CallGrant, CallbackTest, Cells,
+    ChannelSettings, Directory, HttpEndpoint, Instances, Lookup, LookupSettings, PODS_SUFFIX,
+    PeerInstance, ProvenNamespace, Registration, RequestFilter, ResponseHook, RuntimeService,
+    Target, UnknownProtocol, app_namespace, split_invocation,
 };
 pub use error::{CallError, Phase};
 pub use external::{External, ServiceLocation};

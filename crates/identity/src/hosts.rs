@@ -304,12 +304,7 @@ impl HostList {
                     Some(at) if credential.is_of_pods() => *at,
                     _ => credential.expires,
                 };
-                tx.put(
-                    &credential.table(),
-                    &credential.key(),
-                    &row,
-                    Some(ends.plus(RETENTION)),
-                );
+                tx.put(&credential.table(), &credential.key(), &row, Some(ends.plus(RETENTION)));
                 if revoked.is_some() {
                     // A host that has filled the disk can still be revoked.
                     tx.making_room();

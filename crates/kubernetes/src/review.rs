@@ -38,9 +38,7 @@ pub enum Refusal {
         "Outrigger does not serve the namespace {0}; run `kubectl label namespace {0} {ENABLED_LABEL}=true --overwrite`"
     )]
     NotServed(String),
-    #[error(
-        "{user} needs the verb operate on sidecars.outrigger.dev in the namespace {namespace}"
-    )]
+    #[error("{user} needs the verb operate on sidecars.outrigger.dev in the namespace {namespace}")]
     NoOperator { user: String, namespace: String },
 }
 
@@ -220,7 +218,8 @@ mod tests {
             ("live", Some("false"), [false, false]),
             ("kube-system", Some("true"), [false, false]),
         ] {
-            let object = json!({ "metadata": { "name": name, "labels": { ENABLED_LABEL: label } } });
+            let object =
+                json!({ "metadata": { "name": name, "labels": { ENABLED_LABEL: label } } });
             assert_eq!([false, true].map(|has_dapr| is_served(&object, has_dapr)), expected);
         }
         assert!(!is_served(&Value::Null, false));

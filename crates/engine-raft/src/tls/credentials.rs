@@ -15,7 +15,9 @@
 use super::PROTOCOL;
 use aws_lc_rs::{hmac, signature::Ed25519KeyPair};
 use outrigger_kernel::Wall;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519, PublicKeyData};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519, PublicKeyData,
+};
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     client::verify_server_name,
@@ -33,7 +35,8 @@ pub const RUNTIME_NAME: &str = "runtime.outrigger.internal";
 
 /// The roots of a secret: the purpose for which each key is derived, and its common name.
 pub(super) const NODE_ROOT: (&str, &str) = ("outrigger cluster root", "Outrigger cluster");
-pub(super) const HOST_ROOT: (&str, &str) = ("outrigger cluster host root", "Outrigger cluster hosts");
+pub(super) const HOST_ROOT: (&str, &str) =
+    ("outrigger cluster host root", "Outrigger cluster hosts");
 /// The last second that a certificate can name, in the year 9999.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
@@ -274,7 +277,10 @@ fn leaf(names: &[&str]) -> Fallible<CertificateParams> {
 #[cfg(test)]
 mod tests {
     use super::{Credentials, HostKey, RUNTIME_NAME, SERVER_NAME, is_node};
-    use crate::tls::{Renewable, enrolment::{NewKey, Signer}};
+    use crate::tls::{
+        Renewable,
+        enrolment::{NewKey, Signer},
+    };
     use outrigger_kernel::Wall;
     use rustls::{ClientConfig, ServerConfig};
     use std::sync::Arc;

@@ -39,7 +39,8 @@ impl Current {
         let key = PrivatePkcs8KeyDer::from(key.to_vec());
         let nodes = trusting(&issued.node_roots)?;
         let all = trusting(issued.node_roots.iter().chain(&issued.host_roots))?;
-        let servers = |roots| WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
+        let servers =
+            |roots| WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
         Ok(Self {
             key: Arc::new(CertifiedKey::from_der(chain, key.into(), &provider())?),
             nodes: servers(nodes)?,

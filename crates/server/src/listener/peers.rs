@@ -14,7 +14,7 @@ use crate::names;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::{body::Incoming, upgrade::Upgraded};
 use hyper_util::{rt::TokioIo, server::conn::auto::upgrade::downcast};
-use outrigger_calls::{app_namespace, Body, ProvenNamespace, Relay, body};
+use outrigger_calls::{Body, ProvenNamespace, Relay, app_namespace, body};
 use outrigger_kernel::{BoxFuture, World};
 use std::{sync::Arc, time::Duration};
 use tokio::net::UnixStream;

@@ -10,10 +10,11 @@ use crate::{
 };
 use outrigger_command::output;
 use outrigger_keyspace::{Space, StoreFault};
-use outrigger_server::{placement::Placement, 
+use outrigger_server::{
     Host,
     errors::Fault,
     http::{Exchange, Request, answer::Json},
+    placement::Placement,
     routes,
 };
 use schemars::JsonSchema;
