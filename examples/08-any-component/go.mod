@@ -3,11 +3,14 @@ module component
 go 1.26.4
 
 require (
-	github.com/dapr/components-contrib v1.18.0
-	github.com/dapr/dapr v1.18.0
-	github.com/dapr/kit v0.18.1
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20260401024825-9d38bb4040a9
-	google.golang.org/grpc v1.80.0
+	github.com/dapr/components-contrib v1.18.8
+	github.com/dapr/kit v0.18.2
+)
+
+require (
+	github.com/dapr/dapr v1.18.0 // indirect
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20260401024825-9d38bb4040a9 // indirect
+	google.golang.org/grpc v1.80.0 // indirect
 )
 
 require (
@@ -30,4 +33,7 @@ require (
 	gopkg.in/inf.v0 v0.9.1 // indirect
 	k8s.io/apimachinery v0.33.0 // indirect
 	k8s.io/utils v0.0.0-20250502105355-0f33e8f1c979 // indirect
+	outrigger.dev/outrigger.git/components v0.0.0
 )
+
+replace outrigger.dev/outrigger.git/components => ../../components
