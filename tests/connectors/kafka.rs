@@ -675,6 +675,35 @@ fn wrapped_unions_pass_the_own_registry(registry: &Node, node: &Node) -> anyhow:
 }
 
 #[tokio::test]
+async fn a_decimal_is_published_as_its_amount() -> anyhow::Result<()> {
+    server().topic("amounts", 1).await?;
+    let registry = Start::sidecar("amount-schemas").ready()?;
+    let url = format!("http://127.0.0.1:{}/v1.0-alpha1/schema-registry", registry.ports.http);
+    let brokers = server().addresses(Listener::Open);
+    let entries = [
+        ("brokers", &*brokers),
+        ("schemaRegistryURL", &url),
+        ("avroDecimals", "number"),
+        SLOW_BROKER,
+    ];
+    let bus = crate::postgres_node::component("bus", "pubsub.kafka", &entries);
+    let node = Start::sidecar("amounts").resource("bus.yaml", &bus).ready()?;
+    let decimal = json!({"type": "fixed", "name": "M", "size": 3, "logicalType": "decimal", "precision": 6, "scale": 2});
+    let schema = json!({"schema": json!({"type": "array", "items": decimal}).to_string()});
+    for one in [&registry, &node] {
+        one.post("/v1.0-alpha1/schema-registry/subjects/amounts-value/versions", &schema)?;
+    }
+    let path = "/v1.0/publish/bus/amounts?metadata.rawPayload=true&metadata.valueSchemaType=Avro";
+    assert_eq!(node.post(path, &json!([12.345]))?.status, 400);
+    assert_eq!(node.post(path, &json!(["12", 12.34]))?.status, 204);
+    assert_eq!(
+        &seen(server(), "amounts", 1)[0].payload().unwrap()[5..],
+        b"\x04\0\x04\xb0\0\x04\xd2\0"
+    );
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_value_is_encoded_with_the_version_that_it_is_marked_with() -> anyhow::Result<()> {
     server().topic("versioned", 1).await?;
     let registry = Start::sidecar("versions").ready()?;

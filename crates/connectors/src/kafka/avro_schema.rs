@@ -14,8 +14,8 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use outrigger_schemas::flatten_avro;
 use serde_json::Value as Json;
 
-/// The attribute that marks a field, array or map whose values may be decimals.
-pub(super) const HOLDS_DECIMALS: &str = "outrigger.holds-decimals";
+/// The attribute that has the declaration of a decimal: on a `fixed`, or on the field, array or map that holds the `bytes`.
+pub(super) const DECIMAL: &str = "outrigger.decimal";
 /// The attribute of a field, array or map that lists the [`LOGICAL_BRANCHES`] of its union.
 pub(super) const BRANCHES: &str = "outrigger.branches";
 /// The branches that Dapr's Avro JSON names by their type and their logical type.
@@ -46,12 +46,13 @@ impl RecordFieldNameValidator for AnyName {
     }
 }
 
-/// `schema` with the types of its `references`, for the library.
+/// `schema` with the types of its `references`, for the library. It is the `type` of a field without a name.
 pub(super) fn library_schema(schema: &str, references: &[String]) -> Result<Json, String> {
     // Only the first call sets them.
     drop(set_enum_symbol_name_validator(Box::new(AnyName)));
     drop(set_record_field_name_validator(Box::new(AnyName)));
-    Ok(reduced(&flatten_avro(schema, references)?))
+    let field = Json::from_iter([("type", flatten_avro(schema, references)?)]);
+    Ok(holder(&field, "type", std::iter::empty()))
 }
 
 /// A name that the library accepts, from which [`real_name`] follows.
@@ -78,7 +79,10 @@ fn reduced(schema: &Json) -> Json {
             Json::from_iter([("type", "record".into()), name(), ("fields", fields.collect())])
         }
         (_, Some("enum")) => Json::from_iter([kept("type"), name(), kept("symbols")]),
-        (_, Some("fixed")) => Json::from_iter([kept("type"), name(), kept("size")]),
+        (_, Some("fixed")) => [kept("type"), name(), kept("size")]
+            .into_iter()
+            .chain(decimal(schema, "fixed"))
+            .collect(),
         (_, Some("array")) => holder(schema, "items", [kept("type")].into_iter()),
         (_, Some("map")) => holder(schema, "values", [kept("type")].into_iter()),
         (_, Some(primitive)) => primitive.into(),
@@ -92,7 +96,7 @@ fn holder(
     held: &'static str,
     members: impl Iterator<Item = (&'static str, Json)>,
 ) -> Json {
-    let mark = has_decimal(&schema[held]).then_some((HOLDS_DECIMALS, true.into()));
+    let mark = decimal(&schema[held], "bytes");
     let name = |branch: &Json| {
         let name = format!("{}.{}", branch["type"].as_str()?, branch["logicalType"].as_str()?);
         LOGICAL_BRANCHES.contains(&&*name).then_some(name)
@@ -102,9 +106,11 @@ fn holder(
     members.chain(mark).chain(names).chain([(held, reduced(&schema[held]))]).collect()
 }
 
-fn has_decimal(kind: &Json) -> bool {
+/// The attribute [`DECIMAL`], if `kind` or one of its branches is a decimal of the `underlying` type.
+fn decimal(kind: &Json, underlying: &str) -> Option<(&'static str, Json)> {
     match kind {
-        Json::Array(branches) => branches.iter().any(has_decimal),
-        _ => kind["logicalType"] == "decimal" && kind["type"] == "bytes",
+        Json::Array(branches) => branches.iter().find_map(|branch| decimal(branch, underlying)),
+        _ => (kind["logicalType"] == "decimal" && kind["type"] == underlying)
+            .then(|| (DECIMAL, kind.clone())),
     }
 }

@@ -14,7 +14,10 @@
 
 mod assignment;
 mod avro;
+mod avro_decimal;
 mod avro_schema;
+#[cfg(test)]
+mod avro_tests;
 mod backlog;
 mod binding;
 mod broker;

@@ -3,7 +3,8 @@
 //! A value is a zero byte, the schema's id (4 bytes, big-endian) and the Avro datum. Apps see JSON; `null` is a tombstone.
 
 use super::{
-    avro::Codec,
+    avro::{Codec, JsonForm},
+    avro_decimal::Decimals,
     options::time,
     original::Original,
     record::{TOMBSTONE, note_value},
@@ -20,7 +21,11 @@ use outrigger_kernel::{BoxFuture, Mono};
 use outrigger_resources::{Issue, Settings};
 use quick_cache::sync::Cache;
 use serde::Deserialize;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 /// Metadata of a publish or a subscription: how values are encoded.
 pub(super) const SCHEMA_TYPE: &str = "valueSchemaType";
@@ -40,12 +45,15 @@ const REFETCH_AFTER: Duration = Duration::from_secs(1);
 const RECENT_MAX: usize = 50;
 /// The registry's error codes for an unknown subject, version and schema.
 const NOT_FOUND: [u32; 3] = [40_401, 40_402, 40_403];
+const DECIMALS_WARNING: &str = r#"has a schema with decimals, which count as bytes, so "12" would be another amount: set avroDecimals to number, string or bytes"#;
 
 /// A client of a schema registry.
 pub(super) struct Registry {
     service: JsonService,
     authorization: String,
-    is_avro_json: bool,
+    form: JsonForm,
+    /// The warning about decimals, which a component without `avroDecimals` logs once.
+    decimals_warning: Option<Once>,
     /// Whether it is that of a runtime, whose version numbers events are marked with.
     is_ours: bool,
     /// How long the latest version of a subject is cached.
@@ -130,11 +138,16 @@ impl Registry {
             settings.text("schemaRegistryAPIKey").zip(settings.text("schemaRegistryAPISecret"));
         let basic = |(key, secret)| format!("Basic {}", STANDARD.encode(format!("{key}:{secret}")));
         let ttl = time(settings, "schemaLatestVersionCacheTTL", Duration::from_secs(1))?;
+        let decimals = decimals(settings)?;
         Ok(Some(Self {
             service,
             authorization: login.map(basic).unwrap_or_default(),
             is_ours: url.trim().trim_end_matches('/').ends_with(OUR_PATH),
-            is_avro_json: settings.switch("useAvroJSON")?.unwrap_or_default(),
+            form: JsonForm {
+                is_avro_json: settings.switch("useAvroJSON")?.unwrap_or_default(),
+                decimals: decimals.unwrap_or_default(),
+            },
+            decimals_warning: decimals.is_none().then(Once::new),
             latest_ttl: match settings.switch("schemaCachingEnabled")? {
                 Some(false) => Duration::ZERO,
                 _ => ttl.unwrap_or(Duration::from_secs(300)),
@@ -257,10 +270,13 @@ impl Registry {
         let SchemaResponse { id, version, schema, references, .. } = self.fetch(&target).await?;
         let mut referenced = Vec::new();
         self.follow(references, &mut BTreeSet::new(), &mut referenced).await?;
-        let codec = Codec::new(&schema, &referenced, self.is_avro_json);
+        let codec = Codec::new(&schema, &referenced, self.form);
         let codec = codec.map_err(|why| {
             NoSchema::Unusable(self.message(&format!("has no Avro schema at {target}: {why}")))
         })?;
+        if let Some(warning) = self.decimals_warning.as_ref().filter(|_| codec.has_decimals) {
+            warning.call_once(|| tracing::warn!("{}", self.message(DECIMALS_WARNING)));
+        }
         let cached = Arc::new(Cached { id, version, codec, fetched: now });
         self.cache.insert(target, Arc::clone(&cached));
         Ok(cached)
@@ -317,6 +333,16 @@ impl Registry {
     fn message(&self, what: &str) -> String {
         format!("the schema registry at {} {what} {}", self.service.url(), self.context.origin())
     }
+}
+
+fn decimals(settings: &Settings<'_>) -> Result<Option<Decimals>, Issue> {
+    let parse = |text: &str| match text.trim().to_ascii_lowercase().as_str() {
+        "bytes" => Ok(Decimals::Bytes),
+        "number" => Ok(Decimals::Number),
+        "string" => Ok(Decimals::String),
+        _ => Err(settings.malformed("avroDecimals", "number, string or bytes")),
+    };
+    settings.text("avroDecimals").map(parse).transpose()
 }
 
 /// A subject as one segment of a path.

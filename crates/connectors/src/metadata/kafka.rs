@@ -46,6 +46,7 @@ const KEYS: &[MetadataKey] = &[
         "schemaCachingEnabled schemaLatestVersionCacheTTL",
         "how long the latest schema is cached",
     ),
+    used("avroDecimals", "how apps see a decimal: `number`, `string` or `bytes`"),
     used("useAvroJSON", "unions name their branch"),
     MetadataKey::new("version", Support::Needless, "the version is negotiated with each broker"),
     no_effect("producerRequiredAcks", "a publish always waits for all in-sync replicas")

@@ -139,11 +139,27 @@ impl<'a> Validation<'a> {
         verdict
     }
 
+    /// Whether `value` is a decimal that is written as its amount instead of its bytes.
+    fn is_amount(&self, kind: &Type, value: &Value) -> bool {
+        let is_decimal = match kind {
+            Type::Bytes(decimal) => decimal.is_some(),
+            Type::Named(index) => {
+                matches!(self.named[*index].shape, Shape::Fixed { decimal: Some(_), .. })
+            }
+            _ => false,
+        };
+        let is_numeric = |text: &str| text.parse().is_ok_and(f64::is_finite);
+        is_decimal
+            && !self.is_default
+            && (value.is_number() || value.as_str().is_some_and(is_numeric))
+    }
+
     /// Whether `kind` allows `value`, for the types that contain no other values.
     fn is_simple(&self, kind: &Type, value: &Value) -> bool {
         let at_most = |max: u64, item: &Value| item.as_u64().is_some_and(|number| number <= max);
         match (kind, value) {
             (Type::Union(branches), _) => branches.iter().any(|one| self.is_simple(one, value)),
+            _ if self.is_amount(kind, value) => true,
             (Type::Int(_), _) => value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()),
             (Type::Long(_), _) => value.is_i64(),
             (Type::Float | Type::Double, Value::String(text)) => NOT_FINITE.contains(&&**text),
