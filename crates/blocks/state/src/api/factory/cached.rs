@@ -37,6 +37,10 @@ impl Factory for CacheFactory {
         Stage::Caches
     }
 
+    fn check(&self, _: &Component, settings: &Settings<'_>, _: bool) -> Vec<Issue> {
+        Vec::from_iter(read_settings(settings, "", Default::default()).err())
+    }
+
     fn verify<'a>(
         &self,
         assembly: &'a mut Assembly<'_>,
@@ -88,11 +92,11 @@ fn read_settings(
     settings: &Settings<'_>,
     store: &str,
     owner: (String, String),
-) -> Result<CacheSettings, Failure> {
+) -> Result<CacheSettings, Issue> {
     let writes_back = match settings.text("writes").map(str::to_ascii_lowercase).as_deref() {
         None | Some("through") => false,
         Some("back") => true,
-        Some(_) => return Err(settings.malformed("writes", "through or back").into()),
+        Some(_) => return Err(settings.malformed("writes", "through or back")),
     };
     let size = settings
         .text("maxSize")

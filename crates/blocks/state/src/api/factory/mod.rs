@@ -14,7 +14,7 @@ pub use encryption::is_key_setting;
 pub(crate) use outbox::OutboxCipher;
 
 use super::{STATE_CAPABILITIES, StateComponent};
-use crate::{AnyStore, Encryption, KeyPrefix, Store};
+use crate::{AnyStore, Encryption, Feature, KeyPrefix, Store};
 use actor_store::StoreFacts;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::BoxFuture;
@@ -103,6 +103,10 @@ impl<T: StoreType> Factory for StoreFactory<T> {
             encryption::unfinished_switch(component, settings),
             T::check(settings),
             encryption::keys(component, settings).err(),
+            written_durability(settings).err(),
+            default_ttl_seconds(settings).err(),
+            written_key_prefix(settings).err(),
+            settings.switch("actorStateStore").err(),
         ];
         found.into_iter().flatten().collect()
     }
@@ -134,9 +138,19 @@ impl<T: StoreType> Factory for StoreFactory<T> {
             encryption,
             prefix,
             outbox: None,
-            ttl_default_seconds: settings.integer("ttlInSeconds", -1..=i64::from(u32::MAX))?,
+            ttl_default_seconds: default_ttl_seconds(settings)?,
             outbound: assembly.policy(name, ComponentBlock::Statestore, Direction::Outbound)?,
         };
+        // A store that is left out by `ignoreErrors` must not fail the start later, when the actors get their store.
+        let needs = [
+            ("actorStateStore", Feature::Actors, facts.is_for_actors),
+            ("ttlInSeconds", Feature::Lifetimes, state.ttl_default_seconds > Some(0)),
+        ];
+        for (setting, feature, is_needed) in needs {
+            if is_needed && let Err(lacking) = state.store.may_support(feature) {
+                return Err(settings.unusable(setting, &lacking.to_string()).into());
+            }
+        }
         let adopts = adoption::read(assembly, spec)?;
         state.outbox = outbox::start(assembly, spec, &state, adopts.as_ref())?;
         if let Some(adopts) = adopts {
@@ -209,8 +223,7 @@ fn key_prefix(
     backend: Backend,
 ) -> Result<KeyPrefix, Issue> {
     let configured = settings.text("keyPrefix");
-    let prefix = KeyPrefix::parse(configured)
-        .map_err(|_| settings.malformed("keyPrefix", "a prefix without ||"))?;
+    let prefix = written_key_prefix(settings)?;
     let (KeyPrefix::Literal(lower), Some(written)) = (&prefix, configured) else {
         return Ok(prefix);
     };
@@ -224,7 +237,7 @@ fn key_prefix(
 
 fn durability(spec: &Spec<'_>) -> Result<Durability, Failure> {
     let Spec { component, name, backend, ref settings, .. } = *spec;
-    match settings.text("durability").map(str::to_ascii_lowercase).as_deref() {
+    match settings.text("durability") {
         Some(_) if backend == Backend::Memory => {
             let kind = &component.type_name;
             let what = format!(
@@ -234,11 +247,26 @@ fn durability(spec: &Spec<'_>) -> Result<Durability, Failure> {
                 "remove the entry, or choose a type that persists data, such as state.outrigger";
             Err(Failure::new("OUTR-0015", Exit::Usage, what).at(&component.origin).help(help))
         }
+        _ => Ok(written_durability(settings)?),
+    }
+}
+
+fn written_durability(settings: &Settings<'_>) -> Result<Durability, Issue> {
+    match settings.text("durability").map(str::to_ascii_lowercase).as_deref() {
         None | Some("flush") => Ok(Durability::Flush),
         Some("relaxed") => Ok(Durability::Relaxed),
         Some(_) => {
             let wanted = "flush (on disk before a write is answered) or relaxed";
-            Err(settings.malformed("durability", wanted).into())
+            Err(settings.malformed("durability", wanted))
         }
     }
+}
+
+fn written_key_prefix(settings: &Settings<'_>) -> Result<KeyPrefix, Issue> {
+    KeyPrefix::parse(settings.text("keyPrefix"))
+        .map_err(|_| settings.malformed("keyPrefix", "a prefix without ||"))
+}
+
+fn default_ttl_seconds(settings: &Settings<'_>) -> Result<Option<i64>, Issue> {
+    settings.integer("ttlInSeconds", -1..=i64::from(u32::MAX))
 }
