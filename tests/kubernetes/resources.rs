@@ -91,7 +91,7 @@ fn time_to_force(
 #[test]
 fn changes_of_resources_and_secrets_reach_the_sidecars_and_show_in_the_status() -> Result<()> {
     let namespace = Namespace::create("feed")?;
-    assert!(namespace.apply(echo("red"))?.contains("the Secret login does not exist"));
+    assert!(!namespace.apply(echo("red"))?.contains("login"), "any pod could ask the webhook");
     let mut shop = app("shop", &[]);
     shop["spec"]["replicas"] = json!(3);
     namespace.apply(shop)?;
@@ -130,14 +130,17 @@ fn changes_of_resources_and_secrets_reach_the_sidecars_and_show_in_the_status() 
 
     let refusal = namespace.apply(component("store", "stat.redis", json!([]))).unwrap_err();
     assert!(format!("{refusal:#}").contains("Did you mean state.redis?"), "{refusal:#}");
+    let bogus = json!([{ "name": "durability", "value": "bogus" }]);
+    let refusal = namespace.apply(component("store", "state.outrigger", bogus)).unwrap_err();
+    assert!(format!("{refusal:#}").contains("or relaxed"), "{refusal:#}");
     assert!(
         namespace
-            .apply(component("queue", "pubsub.rabbitmq", json!([])))?
+            .apply(component("queue", "pubsub.rocketmq", json!([])))?
             .contains("not supported")
     );
     assert!(
         status(&namespace, "component/queue", "UnsupportedType", "0/3")?
-            .contains("pubsub.rabbitmq")
+            .contains("pubsub.rocketmq")
     );
     namespace.apply(component(
         "cache",
@@ -233,6 +236,47 @@ fn the_pods_of_an_app_never_keep_their_actors_in_two_stores() -> Result<()> {
         "OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS=true".into();
     namespace.apply(&shop)?;
     save(&namespace.ready_pod("app=shop")?, "carts")
+}
+
+#[test]
+fn a_rollout_does_not_leave_the_outbox_of_a_changed_or_deleted_store_behind() -> Result<()> {
+    let namespace = Namespace::create("outbox")?;
+    let outbox = json!([
+        { "name": "outboxPublishPubsub", "value": "events" },
+        { "name": "outboxPublishTopic", "value": "orders" },
+    ]);
+    // Nothing listens at this address in the pod, so the event stays in the outbox.
+    let down = json!([{ "name": "redisHost", "value": "localhost:6379" }]);
+    namespace.apply(component("events", "pubsub.redis", down))?;
+    namespace.apply(component("store", "state.outrigger", outbox.clone()))?;
+    let first = namespace.start_app("shop", &[])?;
+    let order =
+        json!({ "operations": [{ "operation": "upsert", "request": { "key": "k", "value": 1 } }] });
+    assert_eq!(first.sidecar().post("/v1.0/state/store/transaction", &order)?.status, 204);
+
+    // The new pod starts with the outbox, although its Component has lost that in the same apply.
+    namespace.apply(format!("{}\n---\n{}", store(), app("shop", &[("round", "2")])))?;
+    namespace.rollout("deployment/shop")?;
+    assert!(status(&namespace, "component/store", "NotLoaded", "0/1")?.contains("outbox"));
+
+    namespace.delete("component/store")?;
+    namespace.apply(app("shop", &[("round", "3")]))?;
+    namespace
+        .wait("component/events", |it| it["status"]["error"].to_string().contains("OUTR-0040"))?;
+    assert_eq!(namespace.pods("app=shop")?.iter().filter(|it| it.is_ready()).count(), 1);
+
+    let mut heir = outbox.as_array().cloned().unwrap_or_default();
+    heir.push(json!({ "name": "adopts", "value": "embedded:store" }));
+    namespace.apply(component("heir", "state.outrigger", heir.into()))?;
+    namespace.rollout("deployment/shop")?;
+    namespace.apply(component("events", "pubsub.outrigger", json!([])))?;
+    let route = json!({ "pubsubname": "events", "topic": "orders", "route": "/orders" });
+    status(&namespace, "component/events", "Loaded", "1/1")?;
+    namespace.apply(resource("Subscription", "orders", route))?;
+    until("the event to arrive", || {
+        ensure!(!namespace.ready_pod("app=shop")?.seen("/orders")?.is_empty());
+        Ok(())
+    })
 }
 
 /// Starts the apps `shop` and `mail`, and returns the pod of the first.

@@ -13,6 +13,7 @@
 //! | `0x0108` | app, component, place | [`OpenOutbox`]: an external store may have events of that outbox; expires |
 //! | `0x0109` | app, cache, store | [`CacheQueue`]: the name under which its writes are in `0x0104` to `0x0107` |
 //! | `0x010a` | app, component, place or nothing | [`Destination`]: where the events of that outbox go |
+//! | `0x010b` | app | [`History`]: the queues that its runtimes have left, and the defaults that they have replaced |
 //!
 //! The key comes last and without a terminator, so every string prefix of a key is a byte prefix of its stored form:
 //! listing by prefix reads one range.
@@ -20,6 +21,7 @@
 //! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 //! Etag and expiry are not in the record: the key space keeps a revision and an expiry with every value.
 
+use crate::api::history::History;
 use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, KeyPart, KeyRange, KeyReader, Record, Stamp, Table, limits};
 
@@ -38,6 +40,7 @@ pub(crate) const FLUSHING: Table<(String, String), Flushing> = Table::new(0x0107
 pub(crate) const OPEN_OUTBOXES: Table<(String, String, String), OpenOutbox> = Table::new(0x0108);
 pub(crate) const CACHE_QUEUES: Table<(String, String, String), CacheQueue> = Table::new(0x0109);
 pub(crate) const DESTINATIONS: Table<(String, String, String), Destination> = Table::new(0x010a);
+pub(crate) const HISTORIES: Table<(String,), History> = Table::new(0x010b);
 
 /// A counter of the key space, which `Write::Add` changes.
 #[derive(Clone, Copy, Debug, Default)]

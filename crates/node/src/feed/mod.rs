@@ -2,12 +2,13 @@
 //!
 //! `receive.rs` keeps the newest set that the controller offers. `start.rs`, and later `plan.rs` with `reload/fed.rs`, choose a
 //! version of each resource. That choice is *staged*: written into a folder in memory, where the loader and the checks read it like
-//! any other. Only the task that reads the folder writes it, so no file is ever seen half written.
+//! any other. Only the task that reads the folder writes it, so no file is ever seen half written. `records.rs` keeps the
+//! choices of an app's pods from leaving data behind.
 
-pub(crate) mod actor_store;
 mod folder;
 pub(crate) mod plan;
 mod receive;
+pub(crate) mod records;
 mod redact;
 pub(crate) mod start;
 #[cfg(test)]
@@ -78,9 +79,9 @@ pub(crate) struct Rejection {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Each pod can find this out for itself.
+    /// It does not work.
     Failure,
-    /// Only a pod with the former version can tell, so the controller holds the change for the whole app.
+    /// It would work, but must not replace what the app runs.
     Objection,
     /// The change applies after a fixed time.
     Delay,
@@ -89,13 +90,6 @@ pub(crate) enum Cause {
 impl Rejection {
     pub(crate) fn of(key: &str, reason: impl Into<String>) -> Self {
         Self { key: Some(key.to_owned()), reason: reason.into(), cause: Cause::Failure }
-    }
-
-    pub(crate) fn held(key: &str) -> Self {
-        Self::of(
-            key,
-            format!("another pod of this app cannot switch to the newest version of {key}"),
-        )
     }
 }
 
@@ -186,6 +180,11 @@ impl Feed {
         let (configuration, issues) = sidecar::configuration(node, app)?;
         Resolution::read(&configuration, &node.world)?;
         Ok(Staged { loaded, configuration, issues })
+    }
+
+    /// Whether this pod has run any resources yet.
+    pub(crate) fn has_copy(&self) -> bool {
+        folder::read_copy(&self.settings.folder).is_some()
     }
 
     /// Keeps `selection` for a restart of the container.
@@ -293,6 +292,11 @@ impl fmt::Debug for Feed {
 
 pub(crate) fn is_of_kind(key: &str, kind: &str) -> bool {
     key.split('/').next() == Some(kind)
+}
+
+/// The name of the default component with this key.
+fn default_name(key: &str) -> Option<&str> {
+    key.strip_prefix(DEFAULT)?.strip_prefix('/')
 }
 
 pub(crate) fn component_key(name: &str) -> String {

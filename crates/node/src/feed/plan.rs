@@ -4,12 +4,9 @@
 //! since they may need each other, and then alone. Each attempt is a whole reload, so what is in force has always passed all checks
 //! as a whole.
 
-use super::{COMPONENT, Cause, DEFAULT, Received, Rejection, Selection, component_key, is_of_kind};
+use super::{Received, Rejection, Selection, component_key, default_name, is_of_kind};
 use outrigger_kubernetes::feed::Version;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Another version of a resource, or its removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,8 +20,8 @@ pub(crate) struct Plan {
     pub(crate) in_force: Selection,
     /// `None` until the controller has been reached.
     pub(crate) received: Option<Arc<Received>>,
-    /// The keys of all components that have been in force. No default component takes their place.
-    declared: BTreeSet<String>,
+    /// The names of the default components that the app must not get. While they are unknown, it gets no further default.
+    pub(crate) replaced_defaults: Option<Vec<String>>,
     /// The changes that are to blame for a failure, with the reason.
     refused: Vec<(Change, Rejection)>,
     /// The attempts that have failed since anything has changed.
@@ -33,9 +30,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn new(in_force: Selection) -> Self {
-        let mut plan = Self { in_force, ..Self::default() };
-        plan.succeed(&[]);
-        plan
+        Self { in_force, ..Self::default() }
     }
 
     /// Starts over with `received`, which may be the same as before.
@@ -80,8 +75,6 @@ impl Plan {
 
     pub(crate) fn succeed(&mut self, changes: &[Change]) {
         self.in_force = self.selection(changes);
-        self.declared
-            .extend(self.in_force.keys().filter(|key| is_of_kind(key, COMPONENT)).cloned());
         self.aim_at(self.received.clone());
     }
 
@@ -123,17 +116,6 @@ impl Plan {
         lagging.map(|(key, _)| key)
     }
 
-    /// Whether `change` has to wait for another sidecar of the app. One that objects itself has to keep trying.
-    pub(crate) fn is_held_by_others(&self, change: &Change, app_id: &str) -> bool {
-        let Some(offer) = self.received.as_ref().and_then(|it| it.set.offers.get(&change.key))
-        else {
-            return false;
-        };
-        offer.item.held_for.iter().any(|it| it == app_id)
-            && offer.versions.first() == change.version.as_ref()
-            && self.reason(change).is_none_or(|it| it.cause != Cause::Objection)
-    }
-
     /// Whether the resource `old` has been deleted, and `new` is not in force yet.
     pub(crate) fn may_replace(&self, old: &str, new: &str) -> bool {
         !self.in_force.contains_key(new)
@@ -143,6 +125,11 @@ impl Plan {
     /// Whether `change` goes back to an earlier generation of the same object.
     pub(crate) fn is_rollback(&self, change: &Change) -> bool {
         change.version.as_ref().is_some_and(|it| self.is_older(&change.key, it))
+    }
+
+    fn is_replaced(&self, default: &str) -> bool {
+        self.in_force.contains_key(&component_key(default))
+            || self.replaced_defaults.as_ref().is_none_or(|all| all.iter().any(|it| it == default))
     }
 
     fn is_older(&self, key: &str, version: &Version) -> bool {
@@ -161,8 +148,7 @@ impl Plan {
         let offers = &received.set.offers;
         let mut wanted = Vec::new();
         for (key, offer) in offers {
-            if matches!(key.split_once('/'), Some((DEFAULT, name)) if self.declared.contains(&component_key(name)))
-            {
+            if default_name(key).is_some_and(|name| self.is_replaced(name)) {
                 continue;
             }
             let own = self.in_force.get(key);

@@ -1,9 +1,13 @@
 //! The first resources of a sidecar.
 //!
-//! A restarted container goes on with its copy. A new pod takes the newest version of each resource that works. If a resource has
+//! A restarted container goes on with its copy. A new pod takes the newest version of each resource that works, and that the
+//! [records](super::records) allow. From an older version it then reloads, like any other pod. If a resource has
 //! none, the pod waits: it might otherwise run unprotected, keep data in the wrong place, or replace a pod that works.
 
-use super::{Feed, Rejection, Selection, Staged, actor_store, component_key, left_out, receive};
+use super::{
+    Feed, Rejection, Selection, Staged, component_key, default_name, left_out, receive,
+    records::Records,
+};
 use crate::{
     Node,
     components::{self, Built},
@@ -14,7 +18,6 @@ use crate::{
 };
 use outrigger_kubernetes::feed::Set;
 use outrigger_resilience::Pauses;
-use outrigger_server::storage_name;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -42,8 +45,8 @@ pub(crate) async fn first_build(
         }
         let received = sets.borrow_and_update().clone();
         if let Some(received) = received {
-            let mut choice = Choice::new(&received.set, &app.id);
-            match starter.choose(&mut choice).await {
+            let mut choice = Choice::new(&received.set);
+            match Box::pin(starter.start(&mut choice)).await {
                 Ok(first) => return first,
                 Err(rejection) => waits = Some(rejection.reason),
             }
@@ -78,41 +81,53 @@ impl Starter<'_> {
         Ok((staged, built.map_err(|it| feed.rejection(it))?))
     }
 
-    /// Builds a selection that this pod has not run before, and checks that it can run beside the app's other pods.
-    async fn build_new(
-        &self,
-        selection: &Selection,
-        store_of_actors: Option<&str>,
-    ) -> Result<(Staged, Built), Rejection> {
-        let Self { feed, node, .. } = *self;
-        let (staged, built) = self.build(selection).await?;
-        renamed_sagas::refuse_both_names(node, &built.components, |_, _| false)
-            .map_err(|it| feed.rejection(it))?;
-        actor_store::check(store_of_actors, &built.components)?;
+    async fn start(&self, choice: &mut Choice<'_>) -> Result<(Staged, Built), Rejection> {
+        let records = Records::of(self.node, self.app);
+        choice.replaced_defaults = records.history().await?.replaced_defaults;
+        let (staged, built) = Box::pin(self.choose(choice, &records)).await?;
+        if self.node.settings.allows_leftovers {
+            records.give_up_leftovers(&built.components).await?;
+        }
+        for name in choice.set.defaults.iter().filter(|it| choice.replaced_defaults.contains(it)) {
+            tracing::warn!(target: NOTICE, "the app has no {name}: its Component was deleted, and the default does not take its place; declare it again");
+        }
         Ok((staged, built))
     }
 
-    async fn choose(&self, choice: &mut Choice<'_>) -> Result<(Staged, Built), Rejection> {
-        // Read first, so that a slow store is not taken for the fault of a resource.
-        let name = storage_name(&self.app.namespace, &self.app.id);
-        let store_of_actors = Box::pin(actor_store::required_at_start(self.node, &name)).await?;
-        let store_of_actors = store_of_actors.as_deref();
-        // The newest selection that can be built, although a component of it does not work.
+    /// Builds a selection that this pod has not run before.
+    async fn build_new(&self, selection: &Selection) -> Result<(Staged, Built), Rejection> {
+        let (staged, built) = self.build(selection).await?;
+        renamed_sagas::refuse_both_names(self.node, &built.components, |_, _| false)
+            .map_err(|it| self.feed.rejection(it))?;
+        Ok((staged, built))
+    }
+
+    async fn choose(
+        &self,
+        choice: &mut Choice<'_>,
+        records: &Records<'_>,
+    ) -> Result<(Staged, Built), Rejection> {
+        // The newest selection that is allowed, although a component of it does not work.
         let mut last_resort = None;
         loop {
             let selection = choice.selection()?;
-            let rejection = match self.build_new(&selection, store_of_actors).await {
-                Ok(first) => {
-                    let Some(doubt) = self.doubt(&first.1.components, choice).await else {
-                        return Ok(first);
-                    };
-                    last_resort.get_or_insert(selection);
-                    doubt
+            let rejection = match self.build_new(&selection).await {
+                Ok((staged, built)) => {
+                    if let Some(objection) =
+                        records.objection(&built.components, &staged.loaded).await?
+                    {
+                        objection
+                    } else if let Some(doubt) = self.doubt(&built.components, choice).await {
+                        last_resort.get_or_insert(selection);
+                        doubt
+                    } else {
+                        return Ok((staged, built));
+                    }
                 }
                 Err(rejection) => rejection,
             };
             if !choice.step_back(&rejection) {
-                return self.build_new(&last_resort.ok_or(rejection)?, store_of_actors).await;
+                return self.build_new(&last_resort.ok_or(rejection)?).await;
             }
         }
     }
@@ -144,6 +159,8 @@ impl Starter<'_> {
 /// A search through the offered versions, from the newest on.
 struct Choice<'a> {
     set: &'a Set,
+    /// The names of the default components to leave out.
+    replaced_defaults: Vec<String>,
     /// How many versions have been given up, by key.
     skipped: BTreeMap<String, usize>,
     /// Why the newest was.
@@ -151,11 +168,11 @@ struct Choice<'a> {
 }
 
 impl<'a> Choice<'a> {
-    fn new(set: &'a Set, app_id: &String) -> Self {
-        let held = set.offers.iter().filter(|(_, offer)| offer.item.held_for.contains(app_id));
+    fn new(set: &'a Set) -> Self {
         Self {
             set,
-            skipped: held.map(|(key, _)| (key.clone(), 1)).collect(),
+            replaced_defaults: Vec::new(),
+            skipped: BTreeMap::new(),
             refusals: BTreeMap::new(),
         }
     }
@@ -167,13 +184,17 @@ impl<'a> Choice<'a> {
     fn selection(&self) -> Result<Selection, Rejection> {
         let mut selection = Selection::new();
         for (key, offer) in &self.set.offers {
+            if default_name(key)
+                .is_some_and(|name| self.replaced_defaults.iter().any(|it| it == name))
+            {
+                continue;
+            }
             if let Some(version) = offer.versions.get(self.position(key)) {
                 selection.insert(key.clone(), Arc::clone(version));
             } else if !offer.item.is_optional {
-                return Err(match &offer.item.problem {
-                    Some(problem) => Rejection::of(key, format!("{key}: {problem}")),
-                    None => Rejection::held(key),
-                });
+                let problem =
+                    offer.item.problem.as_deref().unwrap_or("it has no version for this app");
+                return Err(Rejection::of(key, format!("{key}: {problem}")));
             }
         }
         Ok(selection)

@@ -1,6 +1,8 @@
 //! A node whose sets come from the test. It has no token, so it never connects.
 
-use super::{Feed, actor_store, component_key};
+mod queues;
+
+use super::{Feed, component_key, records::Records};
 use crate::{
     Node,
     check::{Subject, check},
@@ -26,6 +28,7 @@ use tokio::{
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const STORE: &str = "state.in-memory";
+const ALLOW_LEFTOVERS: &[(&str, &str)] = &[("OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS", "true")];
 
 struct Pod {
     node: Arc<Node>,
@@ -62,11 +65,7 @@ impl Pod {
         sidecar.attach(port);
         let world = &*pod.node.world;
         let deadline = Deadline::after(world, PATIENCE);
-        while actor_store::recorded(&pod.node, &sidecar.host().storage_name())
-            .await
-            .unwrap()
-            .is_none()
-        {
+        while Records::of(&pod.node, sidecar.settings()).actor_store().await.unwrap().is_none() {
             assert!(!deadline.expired(world.mono()));
             world.sleep(Duration::from_millis(5)).await;
         }
@@ -136,6 +135,8 @@ impl Pod {
         let sidecar = Arc::clone(&self.node.sidecars()[0]);
         let mut renamed = (*sidecar.host().components.load_full()).clone();
         renamed.workflows[0].head.name.push('2');
+        // With a second trigger it does not inherit the group, which is then reported.
+        renamed.workflows[0].triggers.extend_from_within(..);
         let world = &*self.node.world;
         let deadline = Deadline::after(world, PATIENCE);
         while renamed_triggers::find(sidecar.host(), &renamed).await.unwrap().is_empty() {
@@ -255,21 +256,6 @@ async fn a_sidecar_does_not_go_back_to_an_older_generation() {
 }
 
 #[tokio::test]
-async fn a_new_pod_does_not_take_a_version_that_is_held_for_its_app() {
-    let memory = tempfile::tempdir().unwrap();
-    let mut pod = Pod::start(memory.path(), &[]);
-    let free = component("a", &[(2, &store("true")), (1, &store("false"))]);
-    let mut held = free.clone();
-    held.item.held_for = vec!["shop".to_owned()];
-    let without_former = Offer { versions: held.versions[..1].to_vec(), ..held.clone() };
-    assert!(pod.send(&[&without_former]).await.waits.is_some());
-    assert!(pod.send(&[&held]).await.objections.is_empty());
-    assert_eq!(pod.generation("a"), 1);
-    pod.send(&[&free]).await;
-    pod.until(|| pod.generation("a") == 2).await;
-}
-
-#[tokio::test]
 async fn a_deleted_policy_is_not_removed_at_the_first_attempt() {
     let memory = tempfile::tempdir().unwrap();
     let mut pod = Pod::start(memory.path(), &[]);
@@ -328,8 +314,8 @@ async fn a_secret_is_neither_empty_nor_reported() {
 
 #[tokio::test]
 async fn no_default_store_stands_in_for_a_declared_one() {
-    let memory = tempfile::tempdir().unwrap();
-    let mut pod = Pod::start(memory.path(), &[]);
+    let folder = tempfile::tempdir().unwrap();
+    let mut pod = Pod::among(folder.path(), "first", &[]);
     let unread = component("statestore", &[]);
     let declared = component("statestore", &[(1, &store("false"))]);
     for (offer, has_store) in
@@ -339,6 +325,10 @@ async fn no_default_store_stands_in_for_a_declared_one() {
         pod.send(offer.as_slice()).await;
         assert_eq!(!pod.components().is_empty(), has_store, "{offer:?}");
     }
+    let mut new = Pod::among(folder.path(), "new", &[]);
+    new.defaults = vec!["statestore".to_owned(), "lockstore".to_owned()];
+    new.send(&[]).await;
+    assert_eq!(new.components(), ["lockstore"]);
 }
 
 #[tokio::test]
@@ -354,7 +344,7 @@ async fn actors_do_not_fall_to_another_store_while_their_new_one_is_broken() {
 }
 
 #[tokio::test]
-async fn a_saga_is_not_renamed_in_two_steps_unless_the_names_divide_the_events() {
+async fn a_second_name_of_a_saga_waits_until_the_first_is_deleted_or_they_divide_the_events() {
     const LOW: &str = "event.data.order < 5000";
     const HIGH: &str = "event.data.order >= 5000";
     let folder = tempfile::tempdir().unwrap();
@@ -368,31 +358,27 @@ async fn a_saga_is_not_renamed_in_two_steps_unless_the_names_divide_the_events()
     assert_eq!(pod.send(&[&broker, &old, &renamed]).await.objections, ["Saga/renamed"]);
     let mut new = Pod::among(folder.path(), "new", &[]);
     assert!(new.send(&[&broker, &old, &renamed]).await.waits.unwrap().contains("same steps"));
-    for heir in [renamed, saga("renamed", 2, HIGH)] {
-        assert_eq!(refused(&pod.send(&[&broker, &heir]).await), ["Saga/old", "Saga/renamed"]);
-        assert_eq!(pod.sagas(), ["old"]);
-    }
-
-    let divided = saga("renamed", 3, HIGH);
-    pod.send(&[&broker, &old, &divided]).await;
-    assert_eq!(pod.sagas(), ["old", "renamed"]);
-    pod.send(&[&broker, &divided]).await;
+    assert!(refused(&pod.send(&[&broker, &renamed]).await).is_empty());
     assert_eq!(pod.sagas(), ["renamed"]);
+
+    pod.send(&[&broker, &renamed, &saga("upper", 1, HIGH)]).await;
+    assert_eq!(pod.sagas(), ["renamed", "upper"]);
 }
 
 #[tokio::test]
 async fn a_new_pod_keeps_to_the_actor_store_of_the_running_ones() {
     let folder = tempfile::tempdir().unwrap();
     let _first = Pod::with_actors(folder.path()).await;
+    // Permission to leave the store changes nothing as long as it is not used.
+    let mut allowed = Pod::among(folder.path(), "allowed", ALLOW_LEFTOVERS);
+    allowed.send(&[&component("old", &[(1, &store("true"))])]).await;
+
     let other = component("statestore", &[(1, &store("false"))]);
-    let mut unmarked = component("old", &[(2, &store("false")), (1, &store("true"))]);
-    for (name, held_for) in [("early", vec![]), ("late", vec!["shop".to_owned()])] {
-        let mut pod = Pod::among(folder.path(), name, &[]);
-        assert!(pod.send(&[&other]).await.waits.unwrap().contains("their state in old"));
-        unmarked.item.held_for = held_for;
-        assert_eq!(pod.send(&[&other, &unmarked]).await.objections, ["Component/old"], "{name}");
-        assert_eq!(pod.generation("old"), 1);
-    }
+    let unmarked = component("old", &[(2, &store("false")), (1, &store("true"))]);
+    let mut pod = Pod::among(folder.path(), "new", &[]);
+    assert!(pod.send(&[&other]).await.waits.unwrap().contains("their state in old"));
+    assert_eq!(pod.send(&[&other, &unmarked]).await.objections, ["Component/old"]);
+    assert_eq!(pod.generation("old"), 1);
 }
 
 #[tokio::test]
@@ -404,12 +390,11 @@ async fn actors_leave_their_store_only_on_request() {
     assert_eq!(first.send(&[&unmarked, &other]).await.objections, ["Component/old"]);
 
     let new = component("new", &[(1, &store("true"))]);
-    let request = [("OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS", "true")];
     let mut pods = Vec::new();
     for (name, variables, offers, starts) in [
         ("without", &[][..], &[][..], false),
         ("unasked", &[], &[&new], false),
-        ("asked", &request, &[&new], true),
+        ("asked", ALLOW_LEFTOVERS, &[&new], true),
         ("later", &[], &[&new], true),
     ] {
         let mut pod = Pod::among(folder.path(), name, variables);

@@ -10,6 +10,7 @@ use crate::{
     feed::{
         Cause, Feed, GATEWAY, Received, Rejection, is_of_kind, left_out,
         plan::{Change, Plan},
+        records::{Records, Usage},
     },
 };
 use outrigger_resilience::Pauses;
@@ -27,7 +28,9 @@ const REFUSED: &str = "OUTR-0016";
 
 /// Follows the feed of the only app of `node`.
 pub(super) fn start(node: &Arc<Node>, feed: &Arc<Feed>, known: Applied, follows: bool) {
-    let plan = Plan::new(feed.staged().unwrap_or_default());
+    let mut plan = Plan::new(feed.staged().unwrap_or_default());
+    plan.aim_at(feed.received.borrow().clone());
+    let passed_over = if feed.has_copy() { None } else { plan.next_attempt() };
     feed.keep_copy(&plan.in_force);
     let reloader = Reloader {
         feed: Arc::clone(feed),
@@ -36,6 +39,8 @@ pub(super) fn start(node: &Arc<Node>, feed: &Arc<Feed>, known: Applied, follows:
         known,
         plan,
         follows,
+        passed_over: passed_over.unwrap_or_default(),
+        usage: Usage::default(),
         problem: None,
     };
     node.spawn_until_closed("resource reload", reloader.run(Arc::downgrade(node)));
@@ -50,6 +55,9 @@ struct Reloader {
     plan: Plan,
     /// Whether hot reload is on.
     follows: bool,
+    /// The newest versions, where this pod had to start with older ones. They apply even without hot reload.
+    passed_over: Vec<Change>,
+    usage: Usage,
     /// Listed while a change is refused.
     problem: Option<Reported>,
 }
@@ -60,8 +68,8 @@ impl Reloader {
         let mut pauses = Pauses::new(RETRY_INTERVAL, LONGEST_PAUSE);
         while let Some(node) = watched.upgrade() {
             Box::pin(self.converge(&node, &mut sets)).await;
-            let pause =
-                if self.problem.is_some() { pauses.fail() } else { node.settings.reload_interval };
+            let is_done = self.problem.is_none() && self.usage.is_recorded;
+            let pause = if is_done { node.settings.reload_interval } else { pauses.fail() };
             let world = Arc::clone(&node.world);
             let trigger = Arc::clone(&node.reload);
             drop(node);
@@ -77,6 +85,7 @@ impl Reloader {
     /// Applies all changes that can be applied: first the new ones, then those that were refused before, and last a rebuild
     /// without changes.
     async fn converge(&mut self, node: &Node, sets: &mut watch::Receiver<Option<Arc<Received>>>) {
+        self.record(node).await;
         self.plan.aim_at(sets.borrow_and_update().clone());
         let mut is_rebuild_due = true;
         loop {
@@ -90,6 +99,7 @@ impl Reloader {
                 break;
             }
             let changes = attempt.unwrap_or_default();
+            let follows = self.follows || changes.iter().all(|it| self.passed_over.contains(it));
             let sockets = sockets(node, &self.known.sidecar);
             let trial = async {
                 // Without a change, a pluggable component or a secret store may have become available.
@@ -99,8 +109,8 @@ impl Reloader {
                 {
                     return None;
                 }
-                let Self { feed, known, plan, follows, delays, .. } = self;
-                let trial = Trial { node, feed, known, plan, changes: &changes, follows: *follows };
+                let Self { feed, known, plan, delays, .. } = self;
+                let trial = Trial { node, feed, known, plan, changes: &changes, follows };
                 Some(Box::pin(trial.run(delays)).await)
             };
             let outcome = tokio::select! {
@@ -114,7 +124,7 @@ impl Reloader {
             };
             match outcome {
                 Some(Ok(prepared)) => self.apply(node, prepared, &changes).await,
-                Some(Err(rejection)) => self.refuse(&changes, &rejection),
+                Some(Err(rejection)) => self.refuse(node, &changes, &rejection).await,
                 None => {}
             }
             if is_rebuild {
@@ -152,9 +162,27 @@ impl Reloader {
         Box::pin(commit(node, &mut self.known, prepared)).await;
         Notice::plain(format!("resources reloaded: {}", parts.join(", "))).log();
         finish(node);
+        self.record(node).await;
     }
 
-    fn refuse(&mut self, changes: &[Change], rejection: &Rejection) {
+    /// Tells later pods what this one runs. No reload depends on that: without the record, a new pod only waits for longer.
+    async fn record(&mut self, node: &Node) {
+        let sidecar = &self.known.sidecar;
+        let records = Records::of(node, sidecar.settings());
+        let components = sidecar.host().components.load_full();
+        match Box::pin(records.note(&mut self.usage, &components, &self.plan.in_force)).await {
+            Ok(Some(history)) => self.plan.replaced_defaults = Some(history.replaced_defaults),
+            Ok(None) => {}
+            Err(_) => self.plan.replaced_defaults = None,
+        }
+    }
+
+    async fn refuse(&mut self, node: &Node, changes: &[Change], rejection: &Rejection) {
+        if rejection.cause == Cause::Objection && self.usage.is_recorded {
+            // Another pod may have released a queue that has got work from this one since.
+            self.usage.is_recorded = false;
+            self.record(node).await;
+        }
         let subject = match self.plan.fail(changes, rejection) {
             Some(key) => key,
             None if changes.is_empty() => "resources".to_owned(),

@@ -5,9 +5,10 @@ use super::{Applied, GUARD_MISSING_FOR, Prepared, prepare, vanished_guards};
 use crate::{
     Node,
     feed::{
-        COMPONENT, Cause, Feed, GATEWAY, Rejection, Selection, Staged, actor_store, component_key,
-        is_of_kind, left_out,
+        COMPONENT, Cause, Feed, GATEWAY, Rejection, Selection, Staged, component_key, is_of_kind,
+        left_out,
         plan::{Change, Plan},
+        records::{Records, actor_store_of, check_actor_store},
     },
     leftovers::renamed_sagas,
     resources::Loaded,
@@ -31,7 +32,7 @@ pub(super) struct Trial<'a> {
     pub(super) known: &'a Applied,
     pub(super) plan: &'a Plan,
     pub(super) changes: &'a [Change],
-    /// Whether hot reload is on.
+    /// Whether hot reload is on for these changes.
     pub(super) follows: bool,
 }
 
@@ -56,11 +57,6 @@ impl Trial<'_> {
             |old: &str, new: &str| self.plan.may_replace(&key(SAGA, old), &key(SAGA, new));
         renamed_sagas::refuse_both_names(node, &prepared.built.components, is_renamed)
             .map_err(|it| feed.rejection(it))?;
-        // Last, so that a pod that has started under a hold raises its own objections, and the hold outlasts the first objector.
-        let app_id = known.sidecar.app_id();
-        if let Some(held) = self.changes.iter().find(|it| self.plan.is_held_by_others(it, app_id)) {
-            return Err(Rejection::held(&held.key));
-        }
         Ok(prepared)
     }
 
@@ -125,18 +121,18 @@ impl Trial<'_> {
         new: &Components,
         selection: &Selection,
     ) -> Result<(), Rejection> {
-        let store = actor_store::of(new);
+        let store = actor_store_of(new);
         let host = self.known.sidecar.host();
         let mut used = outrigger_actors::api::store_in_use(host);
         // Other pods may host actors, although the app of this one has not started yet.
-        if used.is_none() && actor_store::of(working) != store {
-            used = actor_store::recorded(self.node, &host.storage_name()).await?;
+        if used.is_none() && actor_store_of(working) != store {
+            used = Records::of(self.node, self.known.sidecar.settings()).actor_store().await?;
         }
         // Taking a store from an app must not wait. Its actors then fail, and new pods do not start.
         let is_revoked =
             store.is_none() && new.registered.iter().all(|it| Some(&it.name) != used.as_ref());
         if !is_revoked {
-            actor_store::check(used.as_deref(), new)?;
+            check_actor_store(used.as_deref(), new)?;
         }
         // The store that the actors are meant to get may be the one that is missing.
         if let Some(store) = store

@@ -17,6 +17,7 @@ use outrigger_state::{
     api::factory::actor_store::{self, StoreFacts},
     api::{Scope, StateComponent},
 };
+use outrigger_work::until_done;
 use std::{sync::Mutex, time::Duration};
 
 /// The timeout of the read that shows whether the store answers.
@@ -74,14 +75,16 @@ impl Service {
             format!("{name} ({})", host.components.load().of::<StoreFacts>().get(&name)?.type_name);
         let key = &(shared.app.clone(),);
         let own = &StoreName { text: store.clone(), location: location(host, &name) };
-        let swap = async |tx: Tx| {
+        let swap = |tx: Tx| async move {
             let before = tx.get(&STORES, key).await?.map(|(it, _)| it);
             if before.as_ref() != Some(own) {
                 tx.put(&STORES, key, own, None);
             }
             Ok::<_, TransactError<StoreFault>>(before.filter(|it| is_other_store(it, own)))
         };
-        let before = shared.space.transact(shared.deadline(), swap).await.ok()?.0?;
+        // New pods rely on the record, so an outage of the store must not leave it unwritten.
+        let record = || shared.space.transact(shared.deadline(), swap);
+        let before = until_done(&*host.world, "store of actors", record).await.0?;
         tracing::warn!(
             store,
             location = own.location.as_deref(),

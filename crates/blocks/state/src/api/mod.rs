@@ -27,6 +27,7 @@ pub use cached::CachedComponent;
 pub use fences::{header_fences, refuse_fences};
 pub use grpc::save_items;
 pub use http::{save_json, transact_with};
+pub use leftovers::history;
 pub use operation::{CAPABILITIES as STATE_CAPABILITIES, StateComponent};
 pub use outbox::{Joined, Outbox};
 pub use outbox_publisher::OutboxPublisher;

@@ -20,7 +20,7 @@ use std::{
     sync::Arc,
 };
 
-const CONTENT: &str = "events of an outbox";
+pub(super) const CONTENT: &str = "events of an outbox";
 
 /// The name and the place of an outbox in an external store.
 type Address = (String, String);
@@ -104,7 +104,7 @@ pub(super) async fn external(
 }
 
 /// The external stores that can list their keys, by their places. A shard may have had an outbox before it became one.
-fn searchable(components: &Components) -> BTreeMap<String, Arc<dyn ExternalStore>> {
+pub(super) fn searchable(components: &Components) -> BTreeMap<String, Arc<dyn ExternalStore>> {
     let mut stores =
         Vec::from_iter(components.of::<StateComponent>().values().map(|it| it.store.clone()));
     let mut found = BTreeMap::new();

@@ -2,6 +2,7 @@
 
 pub(crate) mod drain;
 mod events;
+pub mod history;
 mod locks;
 mod writes;
 

@@ -12,7 +12,7 @@ use outrigger_server::{Adopts, Components, Host, Leftover, Waits};
 use outrigger_work::{Limit, Row, Scan};
 use std::collections::BTreeMap;
 
-const CONTENT: &str = "pending writes";
+pub(super) const CONTENT: &str = "pending writes";
 /// How many pending writes of a cache are looked at.
 const SAMPLE: Limit = Limit { rows: 100, bytes: 1 << 20 };
 
@@ -75,14 +75,18 @@ async fn without_cache(
     }))
 }
 
-fn would_flush(cache: &CacheSettings, write: &PendingWrite, components: &Components) -> bool {
+pub(super) fn would_flush(
+    cache: &CacheSettings,
+    write: &PendingWrite,
+    components: &Components,
+) -> bool {
     components
         .of::<StateComponent>()
         .get(&cache.store)
         .is_some_and(|it| write.is_for(&it.name, &it.store))
 }
 
-async fn sample(
+pub(super) async fn sample(
     snapshot: &dyn Snapshot,
     owner: &(String, String),
 ) -> Result<Vec<PendingWrite>, StoreFault> {

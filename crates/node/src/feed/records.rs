@@ -1,0 +1,189 @@
+//! Keeps the pods of an app from leaving its data behind. Only the shared store decides, so it does not matter in which order
+//! changes, pods and statuses arrive.
+//!
+//! | the store has | a new pod | until |
+//! |---|---|---|
+//! | work in an outbox or a write queue | must pass it on | a pod that had that queue has [handed it over](crate::reload::handover) |
+//! | the name of the actors' store | must give it to actors | an operator allows leftovers |
+//! | the name of a replaced default component | does not get that default | for good |
+//!
+//! The records also hold for an app that seems stopped, since a silent pod may still run.
+
+use super::{Cause, Rejection, Selection, component_key};
+use crate::{
+    Node,
+    components::backend::Backend,
+    leftovers::{LEFT_BEHIND, is_revoked},
+    resources::{DEFAULTS, Loaded},
+    settings::app::AppSettings,
+};
+use outrigger_actors::api::{forget_store, recorded_store};
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::{Space, StoreFault};
+use outrigger_server::{Components, storage_name};
+use outrigger_state::api::{
+    factory::actor_store::among,
+    history::{History, UnservedQueue, queues, unserved_queues},
+};
+use std::{collections::BTreeSet, time::Duration};
+
+const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
+const ALLOW_LEFTOVERS: &str = "dapr.io/env: OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS=true";
+
+/// The records of one app. An error of a method means that the store is away, and is no fault of any resource.
+pub(crate) struct Records<'a> {
+    node: &'a Node,
+    app: &'a AppSettings,
+    storage_name: String,
+    /// Without a store, the components that need one report the error.
+    space: Option<Space>,
+}
+
+/// What a running pod has to record.
+#[derive(Default)]
+pub(crate) struct Usage {
+    /// The queues that it has had since its last record.
+    queues: BTreeSet<String>,
+    replaced_defaults: BTreeSet<&'static str>,
+    pub(crate) is_recorded: bool,
+}
+
+impl<'a> Records<'a> {
+    pub(crate) fn of(node: &'a Node, app: &'a AppSettings) -> Self {
+        Self {
+            node,
+            app,
+            storage_name: storage_name(&app.namespace, &app.id),
+            space: node.engines.space(Backend::Engine).ok(),
+        }
+    }
+
+    pub(super) async fn history(&self) -> Result<History, Rejection> {
+        self.update(&|_| {}).await
+    }
+
+    /// The store of the pods that host actors.
+    pub(crate) async fn actor_store(&self) -> Result<Option<String>, Rejection> {
+        let Some(space) = &self.space else { return Ok(None) };
+        self.ask(recorded_store(space, &self.storage_name)).await
+    }
+
+    /// Why a new pod must not start with `components`, which are built from `loaded`.
+    pub(super) async fn objection(
+        &self,
+        components: &Components,
+        loaded: &Loaded,
+    ) -> Result<Option<Rejection>, Rejection> {
+        if self.node.settings.allows_leftovers {
+            return Ok(None);
+        }
+        if let Err(objection) = check_actor_store(self.actor_store().await?.as_deref(), components)
+        {
+            return Ok(Some(objection));
+        }
+        let unserved = self.unserved(components).await?;
+        let released = self.history().await?.released;
+        let left = unserved
+            .into_iter()
+            .find(|it| !released.contains(&it.id) && !is_revoked(&it.name, components, loaded));
+        Ok(left.map(|UnservedQueue { name, content, .. }| Rejection {
+            key: Some(component_key(&name)),
+            reason: format!(
+                "{content} may wait in {name}, and these resources would leave them behind; let a pod with the former resources pass them on; to give them up, scale the app to zero and start it once with {ALLOW_LEFTOVERS} ({LEFT_BEHIND})"
+            ),
+            cause: Cause::Objection,
+        }))
+    }
+
+    /// Lets later pods start with `components` too, whatever those leave behind.
+    pub(super) async fn give_up_leftovers(&self, components: &Components) -> Result<(), Rejection> {
+        let Some(space) = &self.space else { return Ok(()) };
+        let used = self.actor_store().await?;
+        if check_actor_store(used.as_deref(), components).is_err() {
+            self.ask(forget_store(space, &self.storage_name)).await?;
+        }
+        let unserved = self.unserved(components).await?;
+        let release =
+            |history: &mut History| unserved.iter().for_each(|it| history.release(&it.id));
+        self.update(&release).await.map(drop)
+    }
+
+    /// Records that this pod runs `components`, which are built from `selection`. Returns `None` if that is no news.
+    pub(crate) async fn note(
+        &self,
+        usage: &mut Usage,
+        components: &Components,
+        selection: &Selection,
+    ) -> Result<Option<History>, Rejection> {
+        let own = self.space.as_ref().map(|it| queues(it, components)).unwrap_or_default();
+        usage.is_recorded &= usage.queues == own;
+        usage.queues.extend(own.iter().cloned());
+        for (name, _) in DEFAULTS {
+            if selection.contains_key(&component_key(name)) && usage.replaced_defaults.insert(name)
+            {
+                usage.is_recorded = false;
+            }
+        }
+        if usage.is_recorded {
+            return Ok(None);
+        }
+        let change = |history: &mut History| {
+            history.released.retain(|id| !own.contains(id));
+            usage.queues.difference(&own).for_each(|id| history.release(id));
+            let names = &mut history.replaced_defaults;
+            names.extend(usage.replaced_defaults.iter().map(|it| (*it).to_owned()));
+            names.sort();
+            names.dedup();
+        };
+        let history = self.update(&change).await?;
+        usage.queues = own;
+        usage.is_recorded = true;
+        Ok(Some(history))
+    }
+
+    async fn unserved(&self, components: &Components) -> Result<Vec<UnservedQueue>, Rejection> {
+        let Some(space) = &self.space else { return Ok(Vec::new()) };
+        self.ask(unserved_queues(space, &self.app.namespace, &self.app.id, components)).await
+    }
+
+    async fn update(&self, change: &(dyn Fn(&mut History) + Sync)) -> Result<History, Rejection> {
+        let Some(space) = &self.space else { return Ok(History::default()) };
+        let deadline = Deadline::after(&*self.node.world, RESPONSE_WITHIN);
+        self.ask(History::update(space, &self.storage_name, deadline, change)).await
+    }
+
+    async fn ask<T>(
+        &self,
+        request: impl Future<Output = Result<T, StoreFault>>,
+    ) -> Result<T, Rejection> {
+        let world = &*self.node.world;
+        let deadline = Deadline::after(world, RESPONSE_WITHIN);
+        let why = match within(world, deadline, Box::pin(request)).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(fault)) => fault.to_string(),
+            Err(_) => "the store does not respond".to_owned(),
+        };
+        let reason = format!("cannot check where the app has its data: {why}");
+        Err(Rejection { key: None, reason, cause: Cause::Failure })
+    }
+}
+
+/// The name of the store that `components` give to actors, if it exists.
+pub(crate) fn actor_store_of(components: &Components) -> Option<&str> {
+    let name = among(components);
+    components.registered.iter().any(|it| it.name == name).then_some(name)
+}
+
+/// Fails unless `components` give actors the store that they have `used`.
+pub(crate) fn check_actor_store(
+    used: Option<&str>,
+    components: &Components,
+) -> Result<(), Rejection> {
+    let Some(used) = used.filter(|it| actor_store_of(components) != Some(*it)) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "its actors have their state in {used}; to leave that store, scale the app to zero until its resources are ready, and start it once with {ALLOW_LEFTOVERS}"
+    );
+    Err(Rejection { key: Some(component_key(used)), reason, cause: Cause::Objection })
+}
