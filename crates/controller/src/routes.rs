@@ -146,7 +146,7 @@ impl Routes {
             Some("apps" | "batch") => {
                 injection::review_workload(&self.context, &*self.injector, &object).await
             }
-            _ => Ok(self.resources.validate(&object).await),
+            _ => Ok(self.resources.validate(&object)),
         }
     }
 }

@@ -97,7 +97,8 @@ impl Server {
             Some(credentials) => {
                 let acceptor = TlsAcceptor::from(Arc::clone(&credentials.borrow().tls));
                 let deadline = Deadline::after(&*self.world, HANDSHAKE_TIMEOUT);
-                let stream = within(&*self.world, deadline, acceptor.accept(stream))
+                // Boxed, or its size would stay with the task for as long as the connection lasts.
+                let stream = Box::pin(within(&*self.world, deadline, acceptor.accept(stream)))
                     .await
                     .map_err(io::Error::other)??;
                 is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");

@@ -1,7 +1,10 @@
 //! Gives an object to the loader of resource files, so that the two cannot differ.
 
 use crate::api;
-use outrigger_kubernetes::feed::{CONFIGURATIONS, Content, SECRET_STORE, Version};
+use outrigger_kubernetes::{
+    feed::{CONFIGURATIONS, Content, SECRET_STORE, Version},
+    names::is_name,
+};
 use outrigger_resources::{
     Body, Component, Issue, Resource, Severity, resolve, resolve_headers, resolve_tls,
     system::{AppGroup, ComponentSource, System},
@@ -178,14 +181,6 @@ impl Examined {
 /// `document` with one value on each line, so that the excerpt in a sidecar's error shows no other value.
 pub(super) fn text(document: &Value) -> String {
     format!("{document:#}\n")
-}
-
-/// Whether `name` is safe to put into a URL or a field selector.
-fn is_name(name: &str) -> bool {
-    const NAME_BYTES_MAX: usize = 253;
-    name.len() <= NAME_BYTES_MAX
-        && name.starts_with(|it: char| it.is_ascii_alphanumeric())
-        && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
 }
 
 /// The scopes of a document that the loader has refused, unless they may be the reason.

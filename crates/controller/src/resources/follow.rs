@@ -1,7 +1,7 @@
 //! Watches the resources and the Secrets that they refer to, and publishes what follows from them.
 
 use super::{
-    Resources,
+    Resources, packed,
     tracked::{Secrets, Standing, Tracked, Unresolved},
     view::Entry,
 };
@@ -9,7 +9,7 @@ use crate::{
     api::{self, Api, Kind, SECRET},
     definitions::{KINDS, SUBSCRIPTION},
     gateways::Gateways,
-    watch::{Selection, Watched, any_changed},
+    watch::{Referred, Selection, Watched, any_changed},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +29,8 @@ pub(super) async fn run(resources: Arc<Resources>, gateways: Arc<Gateways>) {
     let mut follower = Follower::default();
     for kind in KINDS {
         if !GATEWAY_KINDS.contains(&kind.name) {
-            follower.kinds.insert(kind, context.api.watch(kind, Selection::default()));
+            let selection = Selection { trim: Some(packed::pack), ..Selection::default() };
+            follower.kinds.insert(kind, context.api.watch(kind, selection));
         }
     }
     for (kind, watched) in &follower.kinds {
@@ -90,23 +91,19 @@ struct Follower {
     kinds: BTreeMap<Kind, Watched>,
     /// By uid.
     tracked: BTreeMap<String, Tracked>,
-    secrets: SecretWatches,
+    secrets: Referred,
 }
 
 impl Follower {
     fn watches(&mut self) -> Vec<&mut Watched> {
-        self.kinds
-            .values_mut()
-            .chain(self.secrets.0.values_mut().flat_map(BTreeMap::values_mut))
-            .collect()
+        self.kinds.values_mut().chain(self.secrets.watches_mut()).collect()
     }
 
     /// The standing of each served resource, and the namespaces of the others.
     async fn scan(&mut self, resources: &Resources) -> (Vec<Arc<Standing>>, BTreeSet<String>) {
         let context = &resources.context;
         let mut known = std::mem::take(&mut self.tracked);
-        // The watches that nothing takes over end with this scan.
-        let mut former_secrets = std::mem::take(&mut self.secrets);
+        let mut secrets_in_use = BTreeMap::<String, BTreeSet<String>>::new();
         let mut standings = Vec::new();
         let mut skipped = BTreeSet::new();
         for (kind, watched) in &self.kinds {
@@ -122,58 +119,46 @@ impl Follower {
                     // Reading thousands of documents must not hold up the webhooks.
                     tokio::task::yield_now().await;
                 }
-                let secrets = self.secrets.read(
+                let secrets = read_secrets(
                     &context.api,
+                    &mut self.secrets,
                     namespace,
                     tracked.secret_names(),
-                    &mut former_secrets,
+                    secrets_in_use.entry(namespace.to_owned()).or_default(),
                 );
                 standings.push(tracked.standing(secrets));
                 self.tracked.insert(uid.to_owned(), tracked);
             }
         }
+        self.secrets.retain(|_, namespace, name| {
+            secrets_in_use.get(namespace).is_some_and(|names| names.contains(name))
+        });
         (standings, skipped)
     }
 }
 
-/// A watch for each referenced Secret, by namespace and name. No other Secret reaches the controller.
-#[derive(Default)]
-struct SecretWatches(BTreeMap<String, BTreeMap<String, Watched>>);
-
-impl SecretWatches {
-    /// What is known of the Secrets `names`. Their watches are taken over from `former`, or started.
-    fn read(
-        &mut self,
-        api: &Api,
-        namespace: &str,
-        names: BTreeSet<String>,
-        former: &mut Self,
-    ) -> Secrets {
-        let mut secrets = Secrets::new();
-        for name in names {
-            let watches = self.0.entry(namespace.to_owned()).or_default();
-            if watches.len() >= SECRETS_MAX && !watches.contains_key(&name) {
-                secrets.insert(name, Err(Unresolved::TooMany(SECRETS_MAX)));
-                continue;
-            }
-            let watched = watches.entry(name.clone()).or_insert_with(|| {
-                let running = former.0.get_mut(namespace).and_then(|it| it.remove(&name));
-                running.unwrap_or_else(|| {
-                    let selection = Selection {
-                        namespace: Some(namespace.to_owned()),
-                        name: Some(name.clone()),
-                        ..Selection::default()
-                    };
-                    api.watch(SECRET, selection)
-                })
-            });
-            let secret = if watched.is_synced() {
-                Ok(watched.get(namespace, &name))
-            } else {
-                Err(Unresolved::Pending(name.clone()))
-            };
-            secrets.insert(name, secret);
+/// What is known of the Secrets `names`. They are added to those that the namespace has `in_use`, up to its limit.
+fn read_secrets(
+    api: &Api,
+    watches: &mut Referred,
+    namespace: &str,
+    names: BTreeSet<String>,
+    in_use: &mut BTreeSet<String>,
+) -> Secrets {
+    let mut secrets = Secrets::new();
+    for name in names {
+        if in_use.len() >= SECRETS_MAX && !in_use.contains(&name) {
+            secrets.insert(name, Err(Unresolved::TooMany(SECRETS_MAX)));
+            continue;
         }
-        secrets
+        in_use.insert(name.clone());
+        let watched = watches.watch(api, SECRET, namespace, &name);
+        let secret = if watched.is_synced() {
+            Ok(watched.get(namespace, &name))
+        } else {
+            Err(Unresolved::Pending(name.clone()))
+        };
+        secrets.insert(name, secret);
     }
+    secrets
 }

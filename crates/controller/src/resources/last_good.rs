@@ -28,21 +28,11 @@ pub(crate) async fn write(
 ) -> Result<(), ApiError> {
     let text = document.to_string();
     let wanted = if text.len() <= BYTES_MAX { Value::String(text) } else { Value::Null };
-    annotate(api, kind, object, ANNOTATION, &wanted).await
-}
-
-/// Sets an annotation of `object`, or removes it if `wanted` is null.
-pub(super) async fn annotate(
-    api: &Api,
-    kind: Kind,
-    object: &Value,
-    name: &str,
-    wanted: &Value,
-) -> Result<(), ApiError> {
     let metadata = &object["metadata"];
-    if metadata["annotations"][name] == *wanted {
+    if metadata["annotations"][ANNOTATION] == wanted {
         return Ok(());
     }
-    let patch = json!({ "metadata": { "uid": metadata["uid"], "annotations": { name: wanted } } });
+    let patch =
+        json!({ "metadata": { "uid": metadata["uid"], "annotations": { ANNOTATION: wanted } } });
     api.merge(kind, api::namespace(object), api::name(object), &patch).await.map(drop)
 }

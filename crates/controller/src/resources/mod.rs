@@ -10,8 +10,8 @@
 
 mod examine;
 mod follow;
-mod hold;
 pub(crate) mod last_good;
+mod packed;
 mod readiness;
 mod replicas;
 mod stream;
@@ -27,25 +27,20 @@ pub use examine::{Check, document};
 
 use crate::{
     admission::Verdict,
-    api::{self, SECRET},
     context::Context,
     gateways::Gateways,
     server::{self, Body},
 };
 use examine::Examined;
-use futures_util::future::join_all;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use outrigger_kernel::{Deadline, within};
 use outrigger_kubernetes::feed;
 use serde_json::Value;
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore, watch};
 
 /// How many sidecars are authenticated at a time. Each needs a connection to the API server for that.
 const REVIEWS_MAX: usize = 8;
-/// How long an apply waits to learn whether its Secrets exist.
-const SECRETS_WITHIN: Duration = Duration::from_secs(1);
 
 /// The resources of all served namespaces, and the sidecars that this replica sends them to.
 pub(crate) struct Resources {
@@ -100,27 +95,15 @@ impl Resources {
         response.unwrap_or_else(|denial| server::text(denial.status(), denial.to_string()))
     }
 
-    /// Refuses what the loader refuses. What may come later, such as a Secret or a pluggable component, only gets a warning.
-    pub(crate) async fn validate(&self, object: &Value) -> Verdict {
+    /// Refuses what the loader refuses. An unknown type only gets a warning, since a pluggable component may offer it.
+    ///
+    /// Any pod can call the webhook, so the verdict must tell nothing about other objects, such as whether a Secret exists.
+    pub(crate) fn validate(&self, object: &Value) -> Verdict {
         let examined = Examined::new(&document(object), self.check);
-        let mut warnings = examined.warnings.clone();
-        warnings.extend(examined.unsupported.clone());
-        if !examined.is_accepted() {
-            return Verdict { refusal: Some(examined.errors.join("\n")), warnings };
-        }
-        let mut lookups = Vec::new();
-        for (name, keys) in &examined.secrets {
-            lookups.push(async move {
-                let secret =
-                    self.context.api.get(SECRET, api::namespace(object), name).await.ok()?;
-                tracked::values(name, keys, secret.as_ref()).err()
-            });
-        }
-        let world = &*self.context.world;
-        let missing =
-            within(world, Deadline::after(world, SECRETS_WITHIN), join_all(lookups)).await;
-        warnings.extend(missing.unwrap_or_default().iter().flatten().map(ToString::to_string));
-        Verdict { refusal: None, warnings }
+        let refusal = (!examined.is_accepted()).then(|| examined.errors.join("\n"));
+        let mut warnings = examined.warnings;
+        warnings.extend(examined.unsupported);
+        Verdict { refusal, warnings }
     }
 
     fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {

@@ -10,11 +10,9 @@ use crate::{
     server::Body,
 };
 use bytes::Bytes;
+use futures_util::{StreamExt, stream::poll_fn};
 use http::{HeaderMap, Request, Response, StatusCode, header::AUTHORIZATION};
-use http_body_util::{
-    BodyExt,
-    channel::{Channel, SendError, Sender},
-};
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Incoming;
 use outrigger_kernel::{Deadline, within};
 use outrigger_kubernetes::{
@@ -23,7 +21,8 @@ use outrigger_kubernetes::{
     },
     review::{self, Refusal, ReviewedPod},
 };
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
+use tokio::sync::mpsc::{self, Sender, error::SendError};
 
 const TOKEN_REVIEW: Kind = Kind::new("authentication.k8s.io", "v1", "TokenReview", "tokenreviews");
 pub(super) const POD: Kind = Kind::new("", "v1", "Pod", "pods");
@@ -109,10 +108,13 @@ pub(super) async fn open(
     let hello = hello.map_err(FeedError::from)??;
     let subscriber =
         Subscriber { namespace: pod.namespace, pod: pod.name, app_id, is_gateway, hello };
-    let (sender, body) = Channel::<Bytes>::new(QUEUED_LINES_MAX);
+    // A queue of frames would take three times the memory.
+    let (sender, mut queued) = mpsc::channel::<Bytes>(QUEUED_LINES_MAX);
+    let frames = poll_fn(move |context| queued.poll_recv(context))
+        .map(|line| Ok::<_, Infallible>(hyper::body::Frame::data(line)));
     let feeding = run(Arc::clone(resources), Arc::new(subscriber), readiness, lines, sender);
     resources.spawn("feed", feeding);
-    Ok(Response::new(body.boxed_unsync()))
+    Ok(Response::new(StreamBody::new(frames).boxed_unsync()))
 }
 
 async fn run(
@@ -164,8 +166,8 @@ async fn send(
     resources: &Resources,
     subscriber: &Subscriber,
     mut readiness: Readiness,
-    mut sender: Sender<Bytes>,
-) -> Result<(), SendError> {
+    sender: Sender<Bytes>,
+) -> Result<(), SendError<Bytes>> {
     let world = &*resources.context.world;
     let mut views = resources.views.subscribe();
     let mut namespaces = resources.context.namespaces.clone();
@@ -175,7 +177,7 @@ async fn send(
     while namespaces.is_served(&subscriber.namespace) {
         // Before the first set, so that a new pod never starts as ready.
         if let Some(is_ready) = readiness.take_change(subscriber) {
-            sender.send_data(feed::line(&Frame::PodReady(is_ready))).await?;
+            sender.send(feed::line(&Frame::PodReady(is_ready))).await?;
         }
         let view = views.borrow_and_update().as_ref().and_then(|it| it.of(&subscriber.namespace));
         if let Some(view) = view.filter(|it| it.is_complete_for(subscriber)) {
@@ -194,14 +196,14 @@ async fn send(
             let mut has_news = sent_defaults.as_ref() != Some(&defaults);
             for key in view.changes_since(&sent) {
                 for line in view.lines(key, &sent, subscriber) {
-                    sender.send_data(line).await?;
+                    sender.send(line).await?;
                     has_news = true;
                 }
             }
             if has_news {
                 sent_defaults = Some(defaults.clone());
                 sender
-                    .send_data(feed::line(&Frame::Complete { revision: view.revision, defaults }))
+                    .send(feed::line(&Frame::Complete { revision: view.revision, defaults }))
                     .await?;
             }
             sent = view;
@@ -211,7 +213,7 @@ async fn send(
             () = namespaces.changed() => {}
             () = readiness.changed(subscriber) => {}
             () = &mut heartbeat => {
-                sender.send_data(Bytes::from_static(HEARTBEAT)).await?;
+                sender.send(Bytes::from_static(HEARTBEAT)).await?;
                 heartbeat = world.sleep(HEARTBEAT_INTERVAL);
             }
         }

@@ -1,7 +1,7 @@
 //! The status of a resource, from its standing and its tally.
 
 use super::{
-    hold,
+    packed::unpack,
     tally::Tally,
     tracked::{Standing, Unresolved},
 };
@@ -58,10 +58,8 @@ impl Summary {
             Readiness::Pending(why.to_string())
         } else if let Some((reason, why)) = &unresolved {
             failed(*reason, why)
-        } else if let Some(why) = tally.objection.as_ref().or(tally.refusal.as_ref()) {
+        } else if let Some(why) = &tally.refusal {
             failed("NotLoaded", why)
-        } else if !hold::apps(&standing.object, &tally.id).is_empty() {
-            Readiness::Pending("it is still held for a pod that could not switch to it".to_owned())
         } else if tally.loaded < tally.total {
             Readiness::Pending(
                 tally.wait.clone().unwrap_or_else(|| "sidecars are loading it".to_owned()),
@@ -102,7 +100,7 @@ impl Summary {
                 (Condition::new("Ready", false, *reason, message.clone()), Some(message))
             }
         };
-        let previous = &standing.object["status"]["conditions"];
+        let previous = &unpack(&standing.object)["status"]["conditions"];
         json!({
             "observedGeneration": self.generation,
             "loaded": loaded,

@@ -29,12 +29,6 @@ pub(super) struct Tally {
     pub(super) wait: Option<String>,
     /// The reason of the first pod that has refused the version.
     pub(super) refusal: Option<String>,
-    /// The apps with a sidecar that objects to the version.
-    pub(super) objectors: BTreeSet<String>,
-    /// The reason of the first of those sidecars. The refusals of others may only follow from it.
-    pub(super) objection: Option<String>,
-    /// Those that have not reported on the version yet.
-    pub(super) silent: u32,
 }
 
 impl Tally {
@@ -44,13 +38,8 @@ impl Tally {
         if other.id == self.id {
             self.loaded += other.loaded;
             self.waiting += other.waiting;
-            self.silent += other.silent;
-            self.objectors.extend(other.objectors.iter().cloned());
-            self.objection = self.objection.iter().chain(&other.objection).min().cloned();
             self.wait = self.wait.iter().chain(&other.wait).min().cloned();
             self.refusal = self.refusal.iter().chain(&other.refusal).min().cloned();
-        } else {
-            self.silent += other.total;
         }
     }
 
@@ -59,7 +48,6 @@ impl Tally {
         self.total += 1;
         let has_version = listed.entry.versions.first().is_some_and(|it| it.is_for(subscriber));
         if !has_version || report.revision < listed.since {
-            self.silent += u32::from(has_version);
             return;
         }
         let message = |verb: &str, why: &str| {
@@ -70,10 +58,6 @@ impl Tally {
         };
         if let Some(why) = report.refusals.get(&listed.entry.key) {
             self.refusal.get_or_insert_with(|| message("", why));
-            if report.objections.contains(&listed.entry.key) {
-                self.objectors.insert(subscriber.app_id.clone());
-                self.objection.get_or_insert_with(|| message("", why));
-            }
         } else if let Some(why) = &report.waits {
             self.waiting += 1;
             self.wait.get_or_insert_with(|| message(" cannot start", why));

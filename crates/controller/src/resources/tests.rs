@@ -1,8 +1,9 @@
 //! From objects to what sidecars get, and from their reports to a status.
 
 use super::{
-    Check, document, hold,
+    Check, document,
     last_good::ANNOTATION,
+    packed::pack,
     summary::Summary,
     tally::{Sidecars, Tally},
     tracked::{Secrets, Standing, Tracked, Unresolved},
@@ -49,7 +50,9 @@ fn after(objects: &[Value], secret: Result<Option<Value>, Unresolved>) -> Arc<St
     let secrets = Secrets::from([("redis".to_owned(), secret.map(|it| it.map(Arc::new)))]);
     let mut tracked = Tracked::new(kind);
     for object in objects {
-        tracked.update(&Arc::new(object.clone()), CHECK);
+        let mut object = object.clone();
+        pack(&mut object);
+        tracked.update(&Arc::new(object), CHECK);
         tracked.standing(secrets.clone());
     }
     tracked.standing(secrets)
@@ -239,44 +242,4 @@ fn a_refused_version_does_not_become_good_when_its_pods_end() {
     );
     assert_eq!(kept(Tally::default(), true), 1);
     assert_eq!(kept(Tally { total: 2, loaded: 2, ..Tally::default() }, true), 2);
-}
-
-/// `object` with its generation 2 held for the app `cart`.
-fn with_hold(mut object: Value) -> Value {
-    object["metadata"]["annotations"][hold::ANNOTATION] =
-        json!(json!({ "u1/2": ["cart"] }).to_string());
-    object
-}
-
-#[test]
-fn a_further_change_does_not_release_a_held_version() {
-    let good = component(1, "state.redis", &["cart", "mail"]);
-    let changed = |generation, type_name| {
-        with_last_good(component(generation, type_name, &["cart", "mail"]), &good)
-    };
-    let held = with_hold(changed(2, "state.redis"));
-    let third = changed(3, "state.redis");
-    let standing = after(&[held.clone(), third.clone(), third], Ok(None));
-    assert_eq!(generations(&standing, "cart"), Some(vec![3, 1]));
-    assert_eq!(generations(&standing, "mail"), Some(vec![3, 2, 1]));
-
-    let invalid = after(&[held, with_hold(changed(3, INVALID))], Ok(None));
-    assert_eq!(generations(&invalid, "cart"), Some(vec![2, 1]));
-    assert_eq!(received(&[&invalid.entry], &app("cart")).unwrap().item.held_for, ["cart"]);
-}
-
-#[test]
-fn a_version_does_not_become_good_while_an_objector_may_be_out_of_sight() {
-    let changed = with_last_good(
-        component(2, "state.redis", &["cart", "mail"]),
-        &component(1, "state.redis", &["cart", "mail"]),
-    );
-    let tally = Tally { total: 1, loaded: 1, ..Tally::default() };
-    for (object, sees_all) in [(changed.clone(), false), (with_hold(changed), true)] {
-        let standing = after(&[object], Ok(None));
-        assert_eq!(
-            Record::default().good_version(&standing, &tally, sees_all).unwrap().generation,
-            1
-        );
-    }
 }

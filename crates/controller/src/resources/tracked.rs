@@ -6,7 +6,8 @@
 use super::{
     Check, document,
     examine::{self, Examined},
-    hold, last_good,
+    last_good,
+    packed::unpack,
     view::{Audience, Entry, Offered},
 };
 use crate::api::{self, Kind};
@@ -46,8 +47,6 @@ pub(super) struct Tracked {
     current: Arc<Examined>,
     /// Sidecars may run it by now, so an invalid change must not send new pods back to an older version.
     previous: Option<Arc<Examined>>,
-    /// The apps for which `previous` was held when it was last the newest on offer. Other apps may run it.
-    previous_held_for: Vec<String>,
     last_good: Option<Arc<Examined>>,
     /// The last outcome, and the Secrets that it was made from.
     outcome: Option<(Arc<Standing>, Secrets)>,
@@ -56,6 +55,7 @@ pub(super) struct Tracked {
 /// The state of one resource, apart from what sidecars report.
 pub(super) struct Standing {
     pub(super) kind: Kind,
+    /// It is [packed](super::packed).
     pub(super) object: Arc<Value>,
     pub(super) current: Arc<Examined>,
     pub(super) unresolved: Option<Unresolved>,
@@ -72,26 +72,23 @@ impl Tracked {
             object: Arc::default(),
             current: Arc::default(),
             previous: None,
-            previous_held_for: Vec::new(),
             last_good: None,
             outcome: None,
         }
     }
 
-    /// Follows the object, and returns whether it has changed.
+    /// Follows the packed object, and returns whether it has changed.
     pub(super) fn update(&mut self, object: &Arc<Value>, check: Check) -> bool {
         if Arc::ptr_eq(&self.object, object) {
             return false;
         }
         self.object = Arc::clone(object);
+        let object = &unpack(object);
         let current = self.examine(&document(object), check);
         if let Some((standing, _)) = self.outcome.take()
             && let Some(newest) = &standing.newest
-            && (!Arc::ptr_eq(&current, &self.current) || self.is_previous(newest))
+            && !Arc::ptr_eq(&current, &self.current)
         {
-            // The annotation may have come with this change, or have been dropped by it.
-            self.previous_held_for =
-                [&standing.object, object].map(|it| hold::apps(it, standing.entry.id())).concat();
             self.previous = Some(Arc::clone(newest));
         }
         self.current = current;
@@ -107,10 +104,6 @@ impl Tracked {
             self.previous.take_if(|previous| previous.generation <= good.generation);
         }
         true
-    }
-
-    fn is_previous(&self, version: &Arc<Examined>) -> bool {
-        self.previous.as_ref().is_some_and(|it| Arc::ptr_eq(it, version))
     }
 
     fn examine(&self, document: &Value, check: Check) -> Arc<Examined> {
@@ -146,11 +139,7 @@ impl Tracked {
         let mut unresolved = None;
         for examined in self.accepted() {
             match offer(examined, &secrets) {
-                Ok(mut offered) => {
-                    // The newest stays on offer under a hold, so that the objectors keep trying it.
-                    if newest.is_some() && self.is_previous(examined) {
-                        offered.withheld_from.clone_from(&self.previous_held_for);
-                    }
+                Ok(offered) => {
                     versions.push(offered);
                     newest.get_or_insert_with(|| Arc::clone(examined));
                 }
@@ -210,10 +199,7 @@ impl Tracked {
             generation: self.current.generation,
             problem,
             is_optional: self.current.is_optional,
-            held_for: versions
-                .first()
-                .map(|it| hold::apps(&self.object, &it.id))
-                .unwrap_or_default(),
+            ..Item::default()
         };
         Entry { key, audience, head: feed::line(&Frame::Item(item)), versions, revocation }
     }
@@ -248,7 +234,7 @@ fn offer(examined: &Examined, secrets: &Secrets) -> Result<Offered, Unresolved> 
 }
 
 /// The values of `keys` in the Secret `name`.
-pub(super) fn values(
+fn values(
     name: &str,
     keys: &BTreeSet<String>,
     secret: Option<&Value>,

@@ -64,24 +64,16 @@ pub(super) struct Offered {
     pub(super) id: String,
     /// An older version may be for fewer apps than the audience.
     pub(super) scopes: Vec<String>,
-    /// The apps for which it was held when a newer version came.
-    pub(super) withheld_from: Vec<String>,
     pub(super) line: Bytes,
 }
 
 impl Offered {
     pub(super) fn new(version: Version) -> Self {
-        Self {
-            id: String::new(),
-            scopes: Vec::new(),
-            withheld_from: Vec::new(),
-            line: feed::line(&Frame::Version(version)),
-        }
+        Self { id: String::new(), scopes: Vec::new(), line: feed::line(&Frame::Version(version)) }
     }
 
     pub(super) fn is_for(&self, subscriber: &Subscriber) -> bool {
-        (self.scopes.is_empty() || self.scopes.contains(&subscriber.app_id))
-            && !self.withheld_from.contains(&subscriber.app_id)
+        self.scopes.is_empty() || self.scopes.contains(&subscriber.app_id)
     }
 }
 

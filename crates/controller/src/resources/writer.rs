@@ -3,7 +3,8 @@
 use super::{
     Resources,
     examine::Examined,
-    hold, last_good,
+    last_good,
+    packed::unpack,
     summary::{Readiness, Summary},
     tally::{Tallies, Tally},
     tracked::Standing,
@@ -129,8 +130,7 @@ impl Record {
         } else {
             newest.unsupported.is_none() && self.refused != Some(newest.generation)
         };
-        let is_held = !hold::apps(&standing.object, standing.entry.id()).is_empty();
-        if is_good && !is_held && (sees_all || known.is_none()) { Some(newest) } else { known }
+        if is_good && (sees_all || known.is_none()) { Some(newest) } else { known }
     }
 }
 
@@ -140,19 +140,19 @@ struct Round<'a> {
     /// Those of each replica.
     tallies: &'a [Arc<Tallies>],
     sees_all: bool,
-    /// A replica has just become unreachable. Holds and errors are written, but no success that its sidecars might contradict.
+    /// A replica has just become unreachable. Errors are written, but no success that its sidecars might contradict.
     awaits_sidecars: bool,
     /// Later changes of mere counts wait for the next round, so that a large deploy does not delay the errors of other resources.
     counts_until: Deadline,
 }
 
 impl Round<'_> {
-    /// Takes and returns the records, by uid.
+    /// Takes and returns the records, by uid. They are boxed, since each round moves all of them through a list and a new map.
     async fn write_all(
         &self,
         standings: &[Arc<Standing>],
-        mut records: BTreeMap<String, Record>,
-    ) -> BTreeMap<String, Record> {
+        mut records: BTreeMap<String, Box<Record>>,
+    ) -> BTreeMap<String, Box<Record>> {
         let mut writes = Vec::new();
         for standing in standings {
             let uid = standing.object["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
@@ -195,14 +195,6 @@ impl Round<'_> {
         if is_paused || !context.is_leader() {
             return Ok(());
         }
-        // Without an offered version, as while a Secret is being read, the reports say nothing about the hold.
-        if standing.newest.is_some() {
-            let is_complete = self.sees_all && is_steady && summary.tally.silent == 0;
-            let held = hold::annotation(object, &summary.tally, is_complete);
-            unless_gone(
-                last_good::annotate(&context.api, *kind, object, hold::ANNOTATION, &held).await,
-            )?;
-        }
         if self.awaits_sidecars && !matches!(summary.readiness, Readiness::Failed { .. }) {
             return Ok(());
         }
@@ -232,7 +224,7 @@ impl Round<'_> {
                 .is_none_or(|(kept, compared)| *kept < good.generation || compared != object)
             && let Ok(document) = serde_json::from_str::<Value>(&good.text)
         {
-            unless_gone(last_good::write(&context.api, *kind, object, &document).await)?;
+            unless_gone(last_good::write(&context.api, *kind, &unpack(object), &document).await)?;
             record.kept = Some((good.generation, Arc::clone(object)));
         }
         Ok(())
@@ -240,6 +232,7 @@ impl Round<'_> {
 
     async fn write_status(&self, standing: &Standing, summary: &Summary) -> Result<(), ApiError> {
         let Standing { kind, object, .. } = standing;
+        let object = &unpack(object);
         let status = summary.status(standing, self.context.world.wall());
         if status
             .as_object()
