@@ -190,4 +190,19 @@ impl AnyStore {
             Self::External(store) => store.provides(),
         }
     }
+
+    /// Fails if it certainly lacks `feature`. A user's own pluggable store may do more than it reports.
+    pub(crate) fn may_support(&self, feature: Feature) -> Result<(), Lacking> {
+        match self {
+            Self::External(store) if store.has_exact_capabilities() => {
+                store.provides().check(feature)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// See [`ExternalStore::is_partitioned`](crate::ExternalStore::is_partitioned).
+    pub(crate) fn is_partitioned(&self) -> bool {
+        matches!(self, Self::External(store) if store.is_partitioned())
+    }
 }

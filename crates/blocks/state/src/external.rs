@@ -10,6 +10,9 @@ use std::{
 /// The header that tells what a client has read and written, so that another site can wait for that.
 pub const CONTEXT: &str = "outrigger-context";
 
+/// The metadata by which a [partitioned](ExternalStore::is_partitioned) store places a key.
+pub const PARTITION_KEY: &str = "partitionKey";
+
 /// The consistency that a request asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consistency {
@@ -20,6 +23,22 @@ pub enum Consistency {
     Eventual,
     /// A store with replicas waits for them.
     Strong,
+}
+
+/// A query that an external store evaluates itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreQuery {
+    /// The outermost operator of the filter, with its operand as JSON.
+    pub filter: Option<(String, String)>,
+    /// Each path, and whether it is sorted in descending order.
+    pub sort: Vec<(String, bool)>,
+    /// `None` for all results.
+    pub limit: Option<usize>,
+    /// The store's token from the page before; empty for the first page.
+    pub token: String,
+    /// The metadata of the request.
+    pub metadata: BTreeMap<String, String>,
 }
 
 /// An external state store. Keys are physical: they include the [`KeyPrefix`](crate::KeyPrefix).
@@ -76,6 +95,33 @@ pub trait ExternalStore: Send + Sync + 'static {
     /// Whether [`ExternalStore::list`] works.
     fn can_list(&self) -> bool {
         true
+    }
+
+    /// A page of the entries that match `query`, whichever app they belong to; `None` if the system has no queries. Only a store
+    /// that cannot list is asked.
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    fn query<'a>(
+        &'a self,
+        _query: &'a StoreQuery,
+    ) -> BoxFuture<'a, Result<Option<Listing>, GetError>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// The system's own limit on the changes of a transaction, once that is known.
+    fn operations_max(&self) -> Option<usize> {
+        None
+    }
+
+    /// Whether it certainly lacks the capabilities that it does not report. Settings and requests that need one are then refused.
+    fn has_exact_capabilities(&self) -> bool {
+        false
+    }
+
+    /// Whether it places keys by the metadata [`PARTITION_KEY`], and a transaction has to stay within one partition.
+    fn is_partitioned(&self) -> bool {
+        false
     }
 
     /// The store for one request, whose reads and transactions carry the app's `metadata`, and whose reads have this

@@ -95,7 +95,7 @@ pub use counter::{Tally, counter_of};
 pub use encryption::{Encryption, EncryptionError, EncryptionKey};
 pub use encryption_mark::EncryptionMark;
 pub use error::{ApplyError, GetError, Refusal, StoreStatus};
-pub use external::{CONTEXT, Consistency, ExternalStore, Shards};
+pub use external::{CONTEXT, Consistency, ExternalStore, PARTITION_KEY, Shards, StoreQuery};
 pub use guard::{Guarded, GuardedItems};
 pub use list::{Listed, Listing};
 pub use outrigger_kernel::markers::DENIED;

@@ -8,10 +8,11 @@ outrigger_server::catalogue! {
     STATE_ILLEGAL_KEY = "ERR_MALFORMED_REQUEST", "DAPR_STATE_ILLEGAL_KEY", 400, InvalidArgument,
         "Use a key that is not empty, has no || in it and is not too long.";
     STATE_NO_QUERIES = "ERR_STATE_STORE_NOT_SUPPORTED", "DAPR_STATE_QUERYING_NOT_SUPPORTED", 500, Internal,
-        "Read by key; a pluggable store cannot list its keys.";
+        "Read by key. This store cannot list its keys, and has no queries of its own or is encrypted.";
     STATE_UNSUPPORTED = "ERR_STATE_NOT_SUPPORTED", "", 400, FailedPrecondition,
         "Leave out what the message names, or use a store that has it.";
     STATE_QUERY = "ERR_STATE_QUERY", "", 500, Internal, "";
+    STATE_QUERY_FAILED = "ERR_STATE_QUERY", "DAPR_STATE_QUERY_FAILED", 500, Internal, "";
     STATE_QUERY_TOO_LARGE = "ERR_STATE_QUERY_TOO_LARGE", "", 400, ResourceExhausted,
         "Narrow it with the metadata prefix, page through it unsorted with the metadata partial=true, or keep a projection.";
     STATE_INTERRUPTED = "ERR_STATE_LISTING_INTERRUPTED", "", 409, Aborted,

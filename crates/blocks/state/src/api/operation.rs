@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     AnyStore, ApplyError, CONTEXT, Change, Concurrency, Consistency, Delete, Encryption,
-    EncryptionMark, Item, KeyPrefix, Set, Ttl, api::codes, apply::Guard,
+    EncryptionMark, Feature, Item, KeyPrefix, Set, Ttl, api::codes, apply::Guard,
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
@@ -479,9 +479,29 @@ impl StateStore<'_> {
         if changes.is_empty() && also.is_empty() {
             return Ok(());
         }
+        self.check_support(&changes)?;
         let unchanged = self.joined.clone().map(|(_, key, revision)| (key, revision));
         let guard = Guard { receipt: self.receipt.get().cloned(), absent: Vec::new(), unchanged };
         STACK.write(self, Commit { kind, changes, fences, guard, also, deadline }).await
+    }
+
+    /// Refuses a condition or a lifetime that the store would ignore, before a cache can accept it.
+    fn check_support(&self, changes: &[Change]) -> Result<(), Fault> {
+        let require = |feature| {
+            self.component.store.may_support(feature).map_err(|lacking| {
+                let message = format!("could not write to {}: {lacking}", self.component.name);
+                Fault::new(&codes::STATE_UNSUPPORTED, message)
+            })
+        };
+        for change in changes {
+            if change.etag().is_some() || change.concurrency() != Concurrency::LastWrite {
+                require(Feature::Etags)?;
+            }
+            if matches!(change, Change::Set(Set { ttl: Ttl::After(ttl), .. }) if !ttl.is_zero()) {
+                require(Feature::Lifetimes)?;
+            }
+        }
+        Ok(())
     }
 
     /// The result of a write, with the error that the app gets.

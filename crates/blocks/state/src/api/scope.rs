@@ -5,7 +5,9 @@ use super::{
     operation::{StateStore, TRANSACT, WriteOptions, find},
     search::Search,
 };
-use crate::{AnyStore, Capabilities, Change, Item, KEY_SEPARATOR, KeyPrefix, StoredKey};
+use crate::{
+    AnyStore, Capabilities, Change, Item, KEY_SEPARATOR, KeyPrefix, PARTITION_KEY, StoredKey,
+};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::{AppName, BoxFuture, Deadline};
@@ -54,7 +56,14 @@ impl<'a> Scope<'a> {
         let components = host.components.load();
         Scoping::applies_to(&components, name)
             .map_err(|why| Fault::new(&codes::STATE_GET, format!("state store {name}: {why}")))?;
-        store.scope = Some(store.component.scope_prefix(&components, host.name()) + start);
+        let scope = store.component.scope_prefix(&components, host.name()) + start;
+        if store.component.store.is_partitioned() {
+            // As in Dapr, the keys of an actor are in the partition `APP||TYPE||ID`.
+            let partition = scope.strip_suffix(KEY_SEPARATOR).unwrap_or(&scope);
+            let metadata = BTreeMap::from([(PARTITION_KEY.to_owned(), partition.to_owned())]);
+            store = store.with_metadata(&metadata);
+        }
+        store.scope = Some(scope);
         Ok(Self(store))
     }
 

@@ -9,7 +9,10 @@ use super::{
     metadata::flag,
     operation::{StateStore, read_class},
 };
-use crate::{ANSWER_BYTES_MAX, Item, KEY_SEPARATOR, Listed, query::Query};
+use crate::{
+    ANSWER_BYTES_MAX, AnyStore, Encryption, ExternalStore, Item, KEY_SEPARATOR, Listed, StoreQuery,
+    query::Query,
+};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use outrigger_kernel::Deadline;
 use outrigger_server::errors::{Fault, malformed};
@@ -82,9 +85,6 @@ impl<'a> Search<'a> {
         prefix: &'a str,
         deadline: Deadline,
     ) -> Result<Self, Fault> {
-        if !store.component.store.can_list() {
-            return Err(store.no_queries());
-        }
         if prefix.contains(KEY_SEPARATOR) || prefix.contains('\0') {
             return Err(malformed("a prefix has neither || nor a null character"));
         }
@@ -97,6 +97,9 @@ impl<'a> Search<'a> {
         token: &str,
         limit: usize,
     ) -> Result<(Vec<Found>, Option<String>), Fault> {
+        if !self.store.component.store.can_list() {
+            return Err(self.store.no_queries());
+        }
         let (found, position) = self.walk(Position::parse(token)?, limit, &|_| Ok(true)).await?;
         Ok((found, (!position.is_end()).then(|| position.token())))
     }
@@ -117,6 +120,12 @@ impl<'a> Search<'a> {
             return Err(malformed("a query with sort cannot be partial"));
         }
         search.allowed = if is_partial { PAGE } else { QUERY };
+        if let AnyStore::External(system) = store.store()
+            && !store.component.store.can_list()
+        {
+            let query = query.for_store(metadata.clone());
+            return Box::pin(search.delegate(&**system, query, is_partial)).await;
+        }
         // As in Dapr, the token of a sorted query is an offset, and every page that has results has a token.
         let offset = query.token.parse::<usize>().ok();
         let (found, token, is_end) = if query.is_sorted() {
@@ -139,6 +148,41 @@ impl<'a> Search<'a> {
         };
         let has_token = !is_end || query.limit.is_some() && !found.is_empty();
         Ok((found, if has_token { token } else { String::new() }))
+    }
+
+    /// Lets `system` evaluate the query. Its pages include the keys of other apps, so it may take several to fill one of ours.
+    async fn delegate(
+        &mut self,
+        system: &dyn ExternalStore,
+        mut query: StoreQuery,
+        is_partial: bool,
+    ) -> Result<(Vec<Found>, String), Fault> {
+        let store = self.store;
+        let Encryption { primary, secondary, .. } = &store.component.encryption;
+        // The system would compare ciphertext.
+        if primary.is_some() || secondary.is_some() {
+            return Err(store.no_queries());
+        }
+        let limit = query.limit;
+        let mut found = Vec::new();
+        loop {
+            let asking = |_| system.query(&query);
+            let result = store.run("query", None, self.deadline, read_class, asking).await;
+            let page = store.queried(result)?.ok_or_else(|| store.no_queries())?;
+            // Some systems repeat the token at the end.
+            let next = page.next.filter(|next| *next != query.token);
+            let own = self.own_entries(page.entries).into_iter();
+            found.extend(own.filter(|(key, _)| key.starts_with(self.prefix)));
+            let Some(next) = next else { return Ok((found, String::new())) };
+            query.limit = limit.map(|limit| limit.saturating_sub(found.len()));
+            if query.limit == Some(0) || is_partial && self.is_spent() {
+                return Ok((found, next));
+            }
+            if self.is_spent() {
+                return Err(self.too_large());
+            }
+            query.token = next;
+        }
     }
 
     async fn sorted(
@@ -236,7 +280,7 @@ impl<'a> Search<'a> {
             .collect())
     }
 
-    /// One page of the store, without the keys of other apps and those that the runtime keeps for itself.
+    /// The app's entries in one page of the store.
     async fn next(
         &mut self,
         after: Option<&str>,
@@ -247,9 +291,21 @@ impl<'a> Search<'a> {
         let listing = |_| async { Ok((store.store().list(&prefix, after, step).await?, 0)) };
         let result = store.run("list", None, self.deadline, read_class, listing).await;
         let page = store.read(result, &codes::STATE_QUERY, "list the keys of")?;
+        let found = self.own_entries(page.entries);
+        // Reads of the embedded store never wait, and a query makes many.
+        if self.spent.requests > 1 {
+            tokio::task::yield_now().await;
+        }
+        Ok((found, page.next))
+    }
+
+    /// Counts a page as spent, and removes the keys of other apps and those that the runtime keeps for itself.
+    fn own_entries(&mut self, entries: Vec<Listed>) -> Vec<Found> {
+        let store = self.store;
+        let start = store.key_start();
         self.spent.requests += 1;
-        self.spent.entries += page.entries.len();
-        self.spent.bytes += page.entries.iter().map(|it| it.item.data.len()).sum::<usize>();
+        self.spent.entries += entries.len();
+        self.spent.bytes += entries.iter().map(|it| it.item.data.len()).sum::<usize>();
         let own = |Listed { key, item }| {
             if matches!(crate::StoredKey::parse(&key), crate::StoredKey::ActorFence { .. }) {
                 return None;
@@ -264,12 +320,7 @@ impl<'a> Search<'a> {
                 || key.starts_with(RECEIPT_PREFIX) && !self.prefix.starts_with(RECEIPT_PREFIX);
             (!is_hidden).then(|| (key.to_owned(), item))
         };
-        let found = page.entries.into_iter().filter_map(own).collect();
-        // Reads of the embedded store never wait, and a query makes many.
-        if self.spent.requests > 1 {
-            tokio::task::yield_now().await;
-        }
-        Ok((found, page.next))
+        entries.into_iter().filter_map(own).collect()
     }
 
     fn is_spent(&self) -> bool {

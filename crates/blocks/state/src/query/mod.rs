@@ -1,5 +1,5 @@
 //! Queries over the JSON values of a store: a filter, an order and a page. They are evaluated here and not by the store, so
-//! every store gives the same result.
+//! every store that can list its keys gives the same result.
 
 mod document;
 #[cfg(test)]
@@ -8,6 +8,7 @@ mod value;
 
 pub(crate) use value::Comparable;
 
+use crate::StoreQuery;
 use outrigger_resources::json::{Json, without_bom};
 use outrigger_server::http::json::{check_unknown_field, why_unread};
 use std::{
@@ -23,6 +24,8 @@ const SORT_KEYS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct Query {
     filter: Option<Filter>,
+    /// The operator and the operand of the filter, for a store that evaluates it itself.
+    written_filter: Option<(String, Json)>,
     /// Each path, and whether it is sorted in descending order.
     sort: Vec<(Path, bool)>,
     /// `None` for all results.
@@ -53,6 +56,7 @@ impl Query {
         let json = serde_json::from_slice(without_bom(text)).map_err(|it| why_unread(text, &it))?;
         let [filter, sort, page] = fields(json, "a query", ["filter", "sort", "page"])?;
         let [limit, token] = fields(page, "page", ["limit", "token"])?;
+        let written_filter = only_member(filter.clone());
         let filter = match filter {
             Json::Object(members) if members.is_empty() => None,
             given if given.is_null() => None,
@@ -71,10 +75,23 @@ impl Query {
         let limit = limit.map_err(|_| "page.limit is a whole number, 0 or more")?;
         Ok(Self {
             filter,
+            written_filter,
             sort: sort.into_iter().map(sort_key).collect::<Result<_, _>>()?,
             limit: (limit > 0).then_some(limit),
             token: if token.is_null() { String::new() } else { token.into_text() },
         })
+    }
+
+    /// The query in the form that a store gets, with the `metadata` of its request.
+    pub(crate) fn for_store(self, metadata: BTreeMap<String, String>) -> StoreQuery {
+        let sort = self.sort.into_iter();
+        StoreQuery {
+            filter: self.written_filter.map(|(operator, operand)| (operator, operand.to_string())),
+            sort: sort.map(|(path, is_descending)| (path.0.join("."), is_descending)).collect(),
+            limit: self.limit,
+            token: self.token,
+            metadata,
+        }
     }
 
     pub(crate) fn is_sorted(&self) -> bool {

@@ -81,6 +81,9 @@ pub(crate) fn place(assembly: &mut Assembly<'_>) -> Result<(), Failure> {
         && let Err(lacking) = state.store.capabilities().check(Feature::Actors)
     {
         let remedy = "move actorStateStore to another store".to_owned();
+        if state.store.may_support(Feature::Actors).is_err() {
+            return Err(unusable(meant, &lacking).help(remedy));
+        }
         return assembly.warn_or_refuse(meant, &lacking.to_string(), remedy);
     }
     Ok(())

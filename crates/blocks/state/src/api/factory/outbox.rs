@@ -110,6 +110,13 @@ fn check_capabilities(
         let why = "the store can neither list keys nor compare etags, so a crash would lose events; use a store with the feature ETAG";
         return Err(spec.settings.unusable(PUBSUB, why).into());
     }
+    if store.is_partitioned() {
+        let why = "a transaction of this store stays within one partition, where no other instance would find its events after a crash";
+        return Err(spec.settings.unusable(PUBSUB, why).into());
+    }
+    if let Err(lacking) = store.may_support(Feature::Outbox) {
+        return Err(spec.settings.unusable(PUBSUB, &lacking.to_string()).into());
+    }
     // Its transactions are refused, so nothing is lost, and its other requests work.
     let Err(lacking) = store.capabilities().check(Feature::Outbox) else { return Ok(()) };
     let remedy = format!("remove {PUBSUB} and {TOPIC}, or use another store");

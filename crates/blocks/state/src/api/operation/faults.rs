@@ -1,7 +1,7 @@
 //! What the errors of a store mean: to the client as a [`Fault`], and to the store's resiliency policy as a [`Class`].
 
 use super::StateStore;
-use crate::{ApplyError, GetError, IllegalKey, StoreStatus, api::codes};
+use crate::{AnyStore, ApplyError, GetError, IllegalKey, StoreStatus, api::codes};
 use http::StatusCode;
 use outrigger_events::TopicLog;
 use outrigger_keyspace::StoreFault;
@@ -55,6 +55,45 @@ impl StateStore<'_> {
         Ok(found)
     }
 
+    /// The result of a query that the store has evaluated itself.
+    pub(in crate::api) fn queried<T>(
+        &self,
+        result: Result<Result<T, GetError>, GaveUp>,
+    ) -> Result<T, Fault> {
+        let name = &self.component.name;
+        let fault = |reason: &dyn Display| {
+            let message = format!("state store {name} query failed: {reason}");
+            Fault::new(&codes::STATE_QUERY_FAILED, message).about("state", name, false)
+        };
+        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
+        result.map_err(|error| match &error {
+            GetError::Status(status) => with_status(fault(&error), status),
+            GetError::Refused(refusal) => Fault::new(refusal.0, fault(&error).message()),
+            _ => fault(&error),
+        })
+    }
+
+    fn too_many_operations(&self, count: usize) -> Fault {
+        let of_system = match &self.component.store {
+            AnyStore::External(store) => store.operations_max(),
+            AnyStore::Embedded(_) => None,
+        };
+        let max = of_system.unwrap_or(crate::OPERATIONS_MAX);
+        let message = format!(
+            "the request has {count} operations, more than the {max} that the store takes at once"
+        );
+        let fault = Fault::new(&codes::STATE_TOO_MANY_OPERATIONS, message)
+            .about("state", &self.component.name, false)
+            .with("currentOpsTransaction", count.to_string())
+            .with("maxOpsPerTransaction", max.to_string());
+        if of_system.is_none() {
+            return fault;
+        }
+        fault.worded(format!(
+            "the transaction contains {count} operations, which is more than what the state store supports: {max}"
+        ))
+    }
+
     pub(super) fn apply_fault(
         &self,
         error: ApplyError,
@@ -90,16 +129,7 @@ impl StateStore<'_> {
                 fault(&error).status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
             }
             ApplyError::Key(key) => self.illegal_key("", &key),
-            ApplyError::TooManyOperations { count } => {
-                let max = crate::OPERATIONS_MAX;
-                let message = format!(
-                    "the request has {count} operations, more than the {max} that the store takes at once"
-                );
-                Fault::new(&codes::STATE_TOO_MANY_OPERATIONS, message)
-                    .about("state", &self.component.name, false)
-                    .with("currentOpsTransaction", count.to_string())
-                    .with("maxOpsPerTransaction", max.to_string())
-            }
+            ApplyError::TooManyOperations { count } => self.too_many_operations(count),
             ApplyError::ValueTooLarge { .. } | ApplyError::TooLarge { .. } => {
                 fault(&error).status(StatusCode::PAYLOAD_TOO_LARGE, Code::ResourceExhausted)
             }
