@@ -66,7 +66,7 @@ fn state() -> Result<()> {
     let removed = node.send("DELETE", "/v1.0/state/store/b", &[], b"")?;
     ensure!(removed.status == 204 && node.get("/v1.0/state/store/b")?.status == 204);
     let text = value(&node, "/v1.0/metadata")?["components"][0]["capabilities"].to_string();
-    ensure!(text == r#"["ETAG","TRANSACTIONAL","TTL"]"#, "{text}");
+    ensure!(text == r#"["ETAG","TRANSACTIONAL","TTL","QUERY_API"]"#, "{text}");
     ensure!(program.count("StateStore store place=here") == 1, "{:?}", program.calls());
     Ok(())
 }
@@ -155,6 +155,51 @@ fn a_save_is_a_transaction_if_the_store_has_them_and_errors_keep_their_statuses(
         ensure!(node.post(&format!("/v1.0/publish/bus/code-{code}"), &json!(1))?.status == 500);
         ensure!(program.count(&format!("failed with {code}")) == calls, "{:?}", program.calls());
     }
+    Ok(())
+}
+
+#[test]
+fn a_transaction_keeps_to_the_limit_of_its_store() -> Result<()> {
+    let sockets = Folder::new("plugged")?;
+    let program = Program::start(&sockets.join("mine.sock"))?;
+    let node =
+        start(&sockets).resource("c.yaml", &component("state.mine", "extended", "")).ready()?;
+    let items = ["a", "b", "c", "d"].map(|key| json!({"key": key, "value": 1}));
+    let steps = items.clone().map(|item| json!({"operation": "upsert", "request": item}));
+    let transact = |count: usize| {
+        node.post("/v1.0/state/extended/transaction", &json!({"operations": steps[..count]}))
+    };
+    let refused = transact(4)?;
+    ensure!(refused.status == 400 && refused.text().contains("supports: 3"), "{refused:?}");
+    assert_eq!(node.get("/v1.0/state/extended/a")?.status, 204);
+    assert_eq!(transact(3)?.status, 204);
+    assert_eq!(node.post("/v1.0/state/extended", &json!(items))?.status, 204);
+    assert_eq!(program.count("bulk set, 0 strong"), 1);
+    Ok(())
+}
+
+#[test]
+fn a_query_fills_its_pages_with_the_keys_of_its_own_app() -> Result<()> {
+    let sockets = Folder::new("plugged")?;
+    let program = Program::start(&sockets.join("mine.sock"))?;
+    let foreign = component("state.mine", "foreign", "") + "  - {name: keyPrefix, value: other}\n";
+    let own = component("state.mine", "extended", "");
+    let node = start(&sockets).resource("a.yaml", &own).resource("b.yaml", &foreign).ready()?;
+    for store in ["extended", "foreign"] {
+        let items = ["a", "b", "c"].map(|key| json!({"key": key, "value": store}));
+        assert_eq!(node.post(&format!("/v1.0/state/{store}"), &json!(items))?.status, 204);
+    }
+    let mut query = json!({"filter": {"EQ": {"id": u64::MAX}}, "page": {"limit": 2}});
+    for keys in [&["a", "b"][..], &["c"][..]] {
+        let page = node.post("/v1.0-alpha1/state/extended/query", &query)?.json();
+        let results = page["results"].as_array().with_context(|| page.to_string())?;
+        assert_eq!(Vec::from_iter(results.iter().filter_map(|it| it["key"].as_str())), keys);
+        ensure!(results.iter().all(|it| it["data"] == "extended"), "{page}");
+        query["page"]["token"] = page["token"].clone();
+    }
+    ensure!(program.count(r#"EQ {"id":18446744073709551615}"#) > 0, "{:?}", program.calls());
+    let refused = node.post("/v1.0-alpha1/state/foreign/query", &query)?;
+    ensure!(refused.text().contains("does not support querying"), "{refused:?}");
     Ok(())
 }
 

@@ -636,7 +636,7 @@ impl Node {
         }
     }
 
-    /// Leaves the registry and closes the store.
+    /// Leaves the registry, closes the store, and last stops the companion.
     pub async fn close_store(&self, within: Duration) {
         self.closing.cancel();
         if let Some(peers) = self.engines.peers() {
@@ -646,6 +646,7 @@ impl Node {
         if let Some(peers) = self.engines.peers() {
             peers.close().await;
         }
+        self.sockets.close(within).await;
     }
 
     /// The broker `name` as the app `app_id` (or the first app) has it.

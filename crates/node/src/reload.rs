@@ -13,8 +13,12 @@ mod trial;
 mod unfinished;
 
 use super::{
-    Node, Notice, Sidecar, check::refuse_errors, components, resolution::Resolution,
-    resources::Loaded, sidecar,
+    Node, Notice, Sidecar,
+    check::refuse_errors,
+    components::{self, backend::is_late_addition, plugged::Plugged},
+    resolution::Resolution,
+    resources::Loaded,
+    sidecar,
 };
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use outrigger_command::failure::Failure;
@@ -25,6 +29,7 @@ use outrigger_server::{
     Components, Host, Queue,
     problems::{self, ListedProblem, Reported, Severity},
 };
+use outrigger_work::Pauses;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -51,6 +56,8 @@ const GUARD_MISSING_FOR: Duration = Duration::from_secs(3);
 /// The pause before a change is tried again that has to wait for a system or a queue.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
+/// The backoff between attempts at a component that the companion could not initialise.
+const REOPEN_PAUSES: Pauses = Pauses::new(Duration::from_secs(2), Duration::from_secs(15));
 /// Interval between checks for a missing pluggable component.
 const COMPONENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -179,15 +186,44 @@ fn snapshot(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {
     }
 }
 
-/// The sockets of pluggable components whose types are in the files of `sidecar` and are not served.
+/// The sockets of pluggable components whose types are in the files of `sidecar` and are not served, or only until such a
+/// component takes over.
 fn sockets(node: &Node, sidecar: &Sidecar) -> BTreeMap<String, (PathBuf, u64)> {
     let components = sidecar.host().components.load();
-    let found = node.sockets.named(components.left_out.keys().map(|(kind, _)| kind.as_str()));
+    let left_out = components.left_out.keys().map(|(kind, _)| kind.as_str());
+    let replaceable = components.registered.iter().filter(|it| {
+        let link = components.of::<Plugged>().get(&it.name);
+        it.external
+            && is_late_addition(&it.type_name)
+            && link.is_none_or(|it| it.0.is_to_companion())
+    });
+    let found = node.sockets.named(left_out.chain(replaceable.map(|it| it.type_name.as_str())));
     found.into_iter().map(|(kind, socket)| (kind.to_owned(), socket)).collect()
 }
 
-/// Returns when a pluggable component appears, or reappears, for a configured type that is not served.
+/// Returns when a component that is left out can be served.
 async fn component_appeared(node: &Weak<Node>, known: &[Applied], world: &dyn World) {
+    tokio::select! {
+        () = socket_appeared(node, known, world) => {}
+        () = companion_recovered(known, world) => {}
+    }
+}
+
+/// Returns when the companion can initialise a component that is left out.
+async fn companion_recovered(known: &[Applied], world: &dyn World) {
+    let mut pauses = REOPEN_PAUSES;
+    loop {
+        pauses.wait(world).await;
+        for known in known {
+            if known.sidecar.secrets().has_opened().await {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns when a pluggable component appears, or reappears, for a configured type that is not served.
+async fn socket_appeared(node: &Weak<Node>, known: &[Applied], world: &dyn World) {
     let missed = |known: &Applied| {
         let components = known.sidecar.host().components.load();
         components.left_out.keys().any(|(kind, _)| type_catalog::find(kind).is_none())
@@ -346,7 +382,7 @@ async fn refresh(
     let (previous, secrets) =
         (known.sidecar.host().components.load_full(), known.sidecar.secrets());
     if changes.is_empty() && secrets.has_recovered(&*node.world, &previous).await {
-        changes.push("a secret store answers again".to_owned());
+        changes.push("a component or a secret store answers again".to_owned());
     }
     if changes.is_empty() {
         known.last_error = None;
@@ -400,7 +436,8 @@ async fn prepare(
     let mut built = Box::pin(building).await?;
     if !node.settings.allows_leftovers {
         let host = known.sidecar.host();
-        Box::pin(crate::leftovers::renamed_sagas::refuse_reload(host, &built.components)).await?;
+        Box::pin(crate::leftovers::renamed_sagas::refuse_reload(node, host, &built.components))
+            .await?;
     }
     let referred = FilesVersion::of(&referred_files(&built.components));
     let queues =

@@ -8,7 +8,9 @@ use crate::{
     Node,
     peers::{PeerProcesses, serve_http},
 };
-use outrigger_events::{AnyBroker, Batch, Broker, Consumer, Delivery, SubscribeOptions, Verdict};
+use outrigger_events::{
+    AnyBroker, Batch, Broker, Consumer, Delivery, SubscribeOptions, TAIL_GROUP, Verdict,
+};
 use outrigger_kernel::BoxFuture;
 use outrigger_resources::json::Json;
 use serde::{Deserialize, Serialize};
@@ -32,8 +34,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub const PROTOCOL: &str = "outrigger-topic-tail-1";
 /// Maximum size of a request.
 const REQUEST_BYTES_MAX: u64 = 64 * 1024;
-/// Name prefix of the temporary consumer groups of `topic tail`, which no app uses.
-const TAIL_GROUP: &str = "outrigger-tail-";
 /// Messages read ahead of a slow terminal.
 const AHEAD: u32 = 64;
 
@@ -107,6 +107,13 @@ async fn handle_request(stream: UnixStream, node: &Node) -> io::Result<()> {
     let Some(broker) = node.broker(app.as_deref(), &pubsub) else {
         return send(&mut write, &refused(format!("there is no broker called {pubsub}"))).await;
     };
+    if node.is_plugged(app.as_deref(), &pubsub) {
+        // The tail would take events from the app, or leave a group behind that collects them for ever.
+        let why = format!(
+            "{pubsub} is served by another program, which has no temporary consumer groups; use the broker's own tools"
+        );
+        return send(&mut write, &refused(why)).await;
+    }
     let hung_up = async {
         let mut rest = [0; 64];
         while read.read(&mut rest).await.is_ok_and(|count| count > 0) {}

@@ -90,7 +90,7 @@ const OURS: &[Code] = &[
         "OUTR-0012",
         "component type not available",
         "A component has a type that this build cannot serve from the real system.",
-        "If the message names a feature, build it in with the command that the message gives. Otherwise serve it from the embedded store with --components=embedded, choose a type that is served, or set ignoreErrors: true to go without it.",
+        "If the message names a feature or the program outrigger-components, build or install it as the message says. Otherwise serve it from the embedded store with --components=embedded, choose a type that is served, or set ignoreErrors: true to go without it.",
     ),
     page(
         "OUTR-0013",

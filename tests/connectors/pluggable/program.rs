@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use outrigger_proto::{
@@ -98,7 +99,11 @@ impl Program {
         let services = Arc::new([
             served(reflection),
             served(StateStoreServer::new(store.clone())),
-            served(TransactionalStateStoreServer::new(store)),
+            served(TransactionalStateStoreServer::new(store.clone())),
+            optional("dapr.proto.components.v1.TransactionalStoreMultiMaxSize", |()| 3_i64),
+            optional("dapr.proto.components.v1.QueriableStateStore", move |query: QueryRequest| {
+                store.page(query)
+            }),
             served(PubSubServer::new(broker)),
             served(InputBindingServer::new(Bell(log.clone()))),
             served(OutputBindingServer::new(Bell(log.clone()))),
@@ -127,12 +132,12 @@ impl Program {
         Ok(Self { log, _runtime: runtime })
     }
 
-    pub(super) fn calls(&self) -> Vec<String> {
+    pub(crate) fn calls(&self) -> Vec<String> {
         self.log.lines().clone()
     }
 
     /// How often `line` is in the log.
-    pub(super) fn count(&self, line: &str) -> usize {
+    pub(crate) fn count(&self, line: &str) -> usize {
         self.log.lines().iter().filter(|entry| *entry == line).count()
     }
 }
@@ -162,6 +167,63 @@ where
     (S::NAME, Box::new(call))
 }
 
+/// A service with one method, which only the instance `extended` has.
+fn optional<Q: Message + Default + 'static, A: Message + 'static>(
+    name: &'static str,
+    respond: impl Fn(Q) -> A + Clone + Send + Sync + 'static,
+) -> Served {
+    let call = move |request: http::Request<Incoming>| -> Called {
+        let respond = respond.clone();
+        Box::pin(async move {
+            if request.headers()["x-component-instance"] != "extended" {
+                return Ok(Status::unimplemented("").into_http());
+            }
+            // A gRPC frame is a flag, four bytes of length, and the message.
+            let frame = request.into_body().collect().await.unwrap().to_bytes();
+            let message = respond(Q::decode(&frame[5..]).unwrap()).encode_to_vec();
+            let length = u32::try_from(message.len()).unwrap().to_be_bytes();
+            let frame = [&[0][..], &length[..], &message[..]].concat();
+            let mut trailers = http::HeaderMap::new();
+            trailers.insert("grpc-status", http::HeaderValue::from_static("0"));
+            let body =
+                Full::new(Bytes::from(frame)).with_trailers(std::future::ready(Some(Ok(trailers))));
+            Ok(http::Response::new(tonic::body::Body::new(body)))
+        })
+    };
+    (name, Box::new(call))
+}
+
+#[derive(Message)]
+struct QueryRequest {
+    #[prost(message, required, tag = "1")]
+    query: Query,
+}
+
+#[derive(Message)]
+struct Query {
+    #[prost(btree_map = "string, message", tag = "1")]
+    filter: BTreeMap<String, prost_types::Any>,
+    #[prost(message, required, tag = "3")]
+    page: Pagination,
+}
+
+#[derive(Message)]
+struct Pagination {
+    #[prost(uint32, tag = "1")]
+    limit: u32,
+    #[prost(string, tag = "2")]
+    token: String,
+}
+
+#[derive(Message)]
+struct QueryResponse {
+    /// Key and data have the same numbers as in the items of a query.
+    #[prost(message, repeated, tag = "1")]
+    items: Vec<pb::BulkStateItem>,
+    #[prost(string, tag = "2")]
+    token: String,
+}
+
 fn done<T: Default>() -> RpcResult<T> {
     Ok(Response::new(T::default()))
 }
@@ -183,6 +245,25 @@ struct Store {
 }
 
 impl Store {
+    /// A page of all entries. The filter is only logged, and the token is an offset.
+    fn page(&self, request: QueryRequest) -> QueryResponse {
+        let Query { filter, page } = request.query;
+        for (operator, operand) in filter {
+            self.log
+                .lines()
+                .push(format!("{operator} {}", String::from_utf8_lossy(&operand.value)));
+        }
+        let offset: usize = page.token.parse().unwrap_or(0);
+        let values = self.values.lock().unwrap().0.clone();
+        let entries = values.into_iter().skip(offset).take(page.limit as usize);
+        let items = Vec::from_iter(entries.map(|(key, (data, _))| pb::BulkStateItem {
+            key,
+            data,
+            ..Default::default()
+        }));
+        QueryResponse { token: (offset + items.len()).to_string(), items }
+    }
+
     /// Applies all steps atomically.
     fn apply(&self, steps: Vec<Step>) -> Result<(), Status> {
         let mut values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
@@ -278,13 +359,11 @@ impl StateStore for Store {
         &self,
         request: Request<pb::FeaturesRequest>,
     ) -> RpcResult<pb::FeaturesResponse> {
-        let is_plain =
-            request.metadata().get("x-component-instance").is_some_and(|it| it == "plain");
-        features(if is_plain {
-            &["ETAG"]
-        } else {
-            &["ETAG", "TRANSACTIONAL", "TTL", "DELETE_WITH_PREFIX", "QUERY_API"]
-        })
+        match request.metadata().get("x-component-instance").and_then(|it| it.to_str().ok()) {
+            Some("plain") => features(&["ETAG"]),
+            Some("partitioned") => features(&["ETAG", "TRANSACTIONAL", "TTL", "PARTITION_KEY"]),
+            _ => features(&["ETAG", "TRANSACTIONAL", "TTL", "DELETE_WITH_PREFIX", "QUERY_API"]),
+        }
     }
 
     async fn get(&self, request: Request<pb::GetRequest>) -> RpcResult<pb::GetResponse> {
@@ -543,6 +622,7 @@ impl SecretStore for Secrets {
             "login" => {
                 Ok(Response::new(pb::GetSecretResponse { data: Self::login(&message.metadata) }))
             }
+            "denied" => Err(Status::permission_denied("no credentials")),
             _ => Err(Status::not_found("no such secret")),
         }
     }

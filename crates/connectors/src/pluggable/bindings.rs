@@ -2,7 +2,8 @@
 
 use super::{
     INPUT, OUTPUT,
-    connection::{Channel, Link, MESSAGE_BYTES_MAX},
+    channel::{Channel, MESSAGE_BYTES_MAX},
+    connection::Link,
 };
 use futures_util::{StreamExt, stream, stream::FuturesUnordered};
 use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, Request, Response};

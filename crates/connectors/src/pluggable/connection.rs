@@ -1,10 +1,12 @@
-//! The connection to a pluggable component: made lazily, and initialised with the component's settings.
+//! [`Link`]: one instance of a pluggable component. Its connection is made lazily, and initialised with the component's settings.
 
-use super::{Offer, PACKAGE, TRANSACTIONS, intern::intern};
-use http::{HeaderValue, Request, Response, Uri, uri::PathAndQuery};
-use hyper::{body::Incoming, client::conn::http2::SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
+use super::{
+    INPUT, OUTPUT, TRANSACTIONS,
+    channel::{CallFailure, Channel},
+    companion::{self, PROGRAM, Process},
+    intern::intern,
+};
+use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_proto::components::v1::{
     FeaturesRequest, FeaturesResponse, InitRequest, InitResponse, MetadataRequest, PingRequest,
     PingResponse,
@@ -13,133 +15,71 @@ use std::{
     collections::BTreeMap,
     error::Error,
     fmt,
-    path::Path,
-    sync::{Arc, OnceLock},
-    task::{Context, Poll},
+    path::PathBuf,
+    sync::{Arc, OnceLock, PoisonError, Weak},
     time::Duration,
 };
-use tokio::{net::UnixStream, sync::Mutex};
-use tonic::{Code, Status, body::Body, client::Grpc, codegen::Service};
-use tonic_prost::ProstCodec;
+use tokio::sync::Mutex;
+use tonic::{Code, Status};
 
 /// Metadata that selects the instance, where one program serves several components of a type.
 const INSTANCE: &str = "x-component-instance";
-/// Largest message that a component may send.
-pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Metadata that tells the companion which component to make.
+const TYPE: &str = "x-component-type";
+const VERSION: &str = "x-component-version";
+/// The setting with the consumer group of a broker.
+pub const CONSUMER_ID: &str = "consumerID";
 
-/// An HTTP/2 connection to a component, in the form that the generated clients need. Clones share it.
-#[derive(Clone)]
-pub(super) struct Channel {
-    sender: SendRequest<Body>,
-    instance: HeaderValue,
+/// The program behind a link.
+#[derive(Clone, PartialEq)]
+pub(super) enum Peer {
+    /// A user's own program.
+    Socket(PathBuf),
+    Companion {
+        process: Arc<Process>,
+        type_name: String,
+        version: String,
+    },
 }
 
-impl Channel {
-    /// Connects. The error text is to follow "the pluggable component at PATH".
-    pub(super) async fn open(
-        socket: &Path,
-        component: &str,
-        world: &Arc<dyn World>,
-    ) -> Result<Self, String> {
-        let stream = UnixStream::connect(socket).await;
-        let stream = stream.map_err(|error| format!("does not accept connections: {error}"))?;
-        let handshake =
-            hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
-        let (sender, connection) =
-            handshake.await.map_err(|error| format!("does not speak gRPC: {error}"))?;
-        let drive = async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "the connection to a pluggable component ended");
-            }
-        };
-        drop(world.spawn("pluggable component", Box::pin(drive)));
-        // A name that is no valid header value is not sent.
-        let instance = HeaderValue::from_str(component);
-        Ok(Self { sender, instance: instance.unwrap_or(HeaderValue::from_static("")) })
-    }
-}
-
-impl Service<Request<Body>> for Channel {
-    type Response = Response<Incoming>;
-    type Error = hyper::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.sender.poll_ready(cx)
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let path = request.uri().path_and_query().cloned();
-        let uri = Uri::builder().scheme("http").authority("localhost");
-        if let Ok(uri) = uri.path_and_query(path.unwrap_or(PathAndQuery::from_static("/"))).build()
-        {
-            *request.uri_mut() = uri;
-        }
-        request.headers_mut().insert(INSTANCE, self.instance.clone());
-        Box::pin(self.sender.send_request(request))
-    }
-}
-
-/// Why a call failed.
-#[derive(Debug)]
-pub(super) enum CallFailure {
-    /// The request did not reach the component.
-    Unreachable(String),
-    /// The component did not respond, so the outcome is unknown.
-    NoResponse(String),
-    /// The component returned an error.
-    Refused(Box<Status>),
-}
-
-impl CallFailure {
-    /// Whether the component certainly did nothing.
-    pub(super) fn did_nothing(&self) -> bool {
-        match self {
-            Self::Unreachable(_) => true,
-            Self::NoResponse(_) => false,
-            Self::Refused(status) => matches!(
-                status.code(),
-                Code::InvalidArgument
-                    | Code::NotFound
-                    | Code::PermissionDenied
-                    | Code::ResourceExhausted
-                    | Code::FailedPrecondition
-                    | Code::Unimplemented
-                    | Code::Unavailable
-                    | Code::Unauthenticated
-            ),
-        }
-    }
-
-    pub(super) fn is_unimplemented(&self) -> bool {
-        matches!(self, Self::Refused(status) if status.code() == Code::Unimplemented)
-    }
-}
-
-impl fmt::Display for CallFailure {
+impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreachable(why) | Self::NoResponse(why) => f.write_str(why),
-            Self::Refused(status) if status.message().is_empty() => {
-                write!(f, "the pluggable component answered {:?}", status.code())
-            }
-            Self::Refused(status) => f.write_str(status.message()),
+            Self::Socket(socket) => write!(f, "the pluggable component at {}", socket.display()),
+            Self::Companion { type_name, .. } => write!(f, "{type_name} in {PROGRAM}"),
         }
     }
+}
+
+/// What a link is made from. Components that agree in all of it share a link.
+#[derive(Clone, PartialEq)]
+pub(super) struct Target {
+    pub(super) peer: Peer,
+    /// The services that the component may have.
+    pub(super) services: Vec<&'static str>,
+    /// The component's name.
+    pub(super) component: String,
+    pub(super) settings: BTreeMap<String, String>,
 }
 
 /// A pluggable component that serves one component file.
 pub struct Link {
-    offer: Offer,
-    component: String,
+    target: Target,
     /// The name under which the program keeps these settings.
     instance: String,
-    settings: BTreeMap<String, String>,
     /// Timeout for connecting and initialising.
     init_timeout: Duration,
     world: Arc<dyn World>,
     state: Mutex<ConnectionState>,
-    features: OnceLock<&'static [&'static str]>,
+    abilities: OnceLock<Abilities>,
+    /// The instances of the same broker for other consumer groups.
+    groups: std::sync::Mutex<BTreeMap<String, Weak<Self>>>,
+}
+
+/// What the component reported on the first connection.
+struct Abilities {
+    services: Vec<&'static str>,
+    features: &'static [&'static str],
 }
 
 #[derive(Default)]
@@ -151,84 +91,135 @@ struct ConnectionState {
 
 impl fmt::Debug for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Link({} at {})", self.component, self.offer.socket.display())
+        write!(f, "Link({} to {})", self.target.component, self.target.peer)
     }
 }
 
 impl Link {
-    pub(super) fn new(
-        offer: Offer,
-        component: &str,
-        settings: BTreeMap<String, String>,
-        init_timeout: Duration,
-        world: &Arc<dyn World>,
-    ) -> Self {
+    pub(super) fn new(target: Target, init_timeout: Duration, world: &Arc<dyn World>) -> Self {
         Self {
-            offer,
-            component: component.to_owned(),
-            instance: component.to_owned(),
-            settings,
+            instance: target.component.clone(),
+            target,
             init_timeout,
             world: Arc::clone(world),
             state: Mutex::default(),
-            features: OnceLock::new(),
+            abilities: OnceLock::new(),
+            groups: std::sync::Mutex::default(),
         }
     }
 
-    /// Whether `other` is the same component with the same settings.
-    pub(super) fn has_same_config(&self, other: &Self) -> bool {
-        (&self.offer, &self.component, &self.settings)
-            == (&other.offer, &other.component, &other.settings)
+    /// Whether this link can stand in for `new`. One that has never been initialised may need a longer timeout.
+    pub(super) fn has_same_config(&self, new: &Self) -> bool {
+        self.target == new.target
+            && (self.abilities.get().is_some() || self.init_timeout == new.init_timeout)
     }
 
     /// Gives it an instance that none of `others` has. A program has one set of settings for each instance, so this link would
     /// replace theirs.
     pub(super) fn avoid(&mut self, others: &[Arc<Self>]) {
         for number in 2_u32.. {
-            let is_same =
-                |other: &Arc<Self>| other.offer == self.offer && other.instance == self.instance;
+            let is_same = |other: &Arc<Self>| {
+                other.target.peer == self.target.peer
+                    && other.target.services == self.target.services
+                    && other.instance == self.instance
+            };
             if !others.iter().any(is_same) {
                 return;
             }
-            self.instance = format!("{}~{number}", self.component);
+            self.instance = format!("{}~{number}", self.target.component);
         }
     }
 
     /// The component's name.
     pub(super) fn component(&self) -> &str {
-        &self.component
+        &self.target.component
     }
 
     pub(super) fn world(&self) -> &Arc<dyn World> {
         &self.world
     }
 
+    /// Its type, if the companion serves it.
+    pub(super) fn companion_type(&self) -> Option<&str> {
+        match &self.target.peer {
+            Peer::Companion { type_name, .. } => Some(type_name),
+            Peer::Socket(_) => None,
+        }
+    }
+
+    /// Whether the companion serves it, rather than a user's own program.
+    #[must_use]
+    pub fn is_to_companion(&self) -> bool {
+        self.companion_type().is_some()
+    }
+
+    /// Where a state store has its keys, if that is known.
+    pub(super) fn location(&self) -> Option<String> {
+        Some(companion::location(self.companion_type()?, &self.target.settings))
+    }
+
+    /// The only consumer group of a broker that is known to have just one.
+    #[must_use]
+    pub fn only_group(&self) -> Option<&str> {
+        if companion::has_consumer_groups(self.companion_type()?) {
+            return None;
+        }
+        self.target.settings.get(CONSUMER_ID).map(String::as_str)
+    }
+
+    /// The link on which `group` reads. The protocol has one group for each instance, so another group needs another instance.
+    /// A user's own program gets none: it may ignore instances, and would then move the app to that group.
+    pub(super) fn for_group(self: &Arc<Self>, group: &str) -> Arc<Self> {
+        let is_own = self.target.settings.get(CONSUMER_ID).is_some_and(|own| own == group);
+        if is_own || !self.companion_type().is_some_and(companion::has_consumer_groups) {
+            return Arc::clone(self);
+        }
+        let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        groups.retain(|_, link| link.strong_count() > 0);
+        if let Some(link) = groups.get(group).and_then(Weak::upgrade) {
+            return link;
+        }
+        let mut target = self.target.clone();
+        target.settings.insert(CONSUMER_ID.to_owned(), group.to_owned());
+        let link = Arc::new(Self::new(target, self.init_timeout, &self.world));
+        groups.insert(group.to_owned(), Arc::downgrade(&link));
+        link
+    }
+
+    fn services(&self) -> &[&'static str] {
+        self.abilities.get().map_or(&[][..], |abilities| &abilities.services)
+    }
+
     /// Whether the component implements `service`.
     pub(super) fn has(&self, service: &str) -> bool {
-        self.offer.services.contains(&service)
+        self.services().contains(&service)
     }
 
     /// The features that the component reported on the first connection, without those that are not served.
     pub(super) fn features(&self) -> &'static [&'static str] {
-        self.features.get().copied().unwrap_or_default()
+        self.abilities.get().map(|abilities| abilities.features).unwrap_or_default()
+    }
+
+    /// Initialises the component, unless it is initialised.
+    ///
+    /// # Errors
+    /// If the component rejects its settings, or does not respond in time.
+    pub async fn open(&self) -> Result<(), String> {
+        self.ready().await.map(drop)
     }
 
     /// An initialised connection.
     pub(super) async fn ready(&self) -> Result<Channel, String> {
         let called_at = self.world.mono();
         let mut state = self.state.lock().await;
-        if let Some(channel) = state.channel.as_ref().filter(|one| !one.sender.is_closed()) {
+        if let Some(channel) = state.channel.as_ref().filter(|one| !one.is_closed()) {
             return Ok(channel.clone());
         }
         if let Some((_, why)) = state.failed.as_ref().filter(|(at, _)| *at >= called_at) {
             return Err(why.clone());
         }
-        let due = Deadline::after(&*self.world, self.init_timeout);
-        let connected = within(&*self.world, due, self.connect()).await;
-        let connected = connected.unwrap_or_else(|_| Err("does not answer".to_owned()));
-        let shown = self.offer.socket.display();
-        let connected =
-            connected.map_err(|why| format!("the pluggable component at {shown} {why}"));
+        let connected = Box::pin(self.connect()).await;
+        let connected = connected.map_err(|why| format!("{} {why}", self.target.peer));
         state.channel = connected.as_ref().ok().cloned();
         state.failed = connected.as_ref().err().map(|why| (self.world.mono(), why.clone()));
         connected
@@ -240,10 +231,10 @@ impl Link {
     /// Why it is not.
     pub async fn ping(self: Arc<Self>) -> Result<(), String> {
         let channel = self.ready().await?;
-        let Some(service) = self.offer.services.iter().find(|one| **one != TRANSACTIONS) else {
+        let Some(service) = self.services().iter().find(|one| **one != TRANSACTIONS) else {
             return Ok(());
         };
-        match call::<_, PingResponse>(&channel, service, "Ping", PingRequest {}).await {
+        match channel.unary::<_, PingResponse>(service, "Ping", PingRequest {}).await {
             Err(status) if status.code() != Code::Unimplemented => {
                 Err(self.failed(status).to_string())
             }
@@ -251,24 +242,56 @@ impl Link {
         }
     }
 
+    /// The error text is to follow the name of the peer.
     async fn connect(&self) -> Result<Channel, String> {
-        let channel = Channel::open(&self.offer.socket, &self.instance, &self.world).await?;
-        // `Init` and `Features` have the same messages in all services.
+        let mut headers = vec![(INSTANCE, self.instance.as_str())];
+        let socket = match &self.target.peer {
+            Peer::Socket(socket) => socket.clone(),
+            Peer::Companion { process, type_name, version } => {
+                headers.extend([(TYPE, type_name.as_str()), (VERSION, version.as_str())]);
+                process.socket().await.map_err(|why| format!("is not available: {why}"))?
+            }
+        };
+        let connecting = async {
+            let channel = Channel::open(&socket, &headers, &self.world).await?;
+            let abilities = self.initialise(&channel).await?;
+            self.abilities.get_or_init(|| abilities);
+            Ok(channel)
+        };
+        let timeout = self.init_timeout;
+        let connected =
+            within(&*self.world, Deadline::after(&*self.world, timeout), connecting).await;
+        connected.unwrap_or_else(|_| {
+            Err(format!("does not answer within its initTimeout of {timeout:?}"))
+        })
+    }
+
+    async fn initialise(&self, channel: &Channel) -> Result<Abilities, String> {
+        let mut services = self.target.services.clone();
         let mut features = Vec::new();
-        for service in self.offer.services.iter().filter(|one| **one != TRANSACTIONS) {
-            let metadata = MetadataRequest { properties: self.settings.clone() };
+        // `Init` and `Features` have the same messages in all services.
+        for &service in &self.target.services {
+            if service == TRANSACTIONS {
+                continue;
+            }
+            let metadata = MetadataRequest { properties: self.target.settings.clone() };
             let settings = InitRequest { metadata: Some(metadata) };
-            let response = call::<_, InitResponse>(&channel, service, "Init", settings).await;
-            response.map_err(|status| format!("refuses its settings: {}", status.message()))?;
-            let method = match *service {
-                super::INPUT => continue,
-                super::OUTPUT => "ListOperations",
+            if let Err(status) = channel.unary::<_, InitResponse>(service, "Init", settings).await {
+                // The companion has both services of bindings, and a type may have only one direction.
+                let is_optional = self.is_to_companion() && [INPUT, OUTPUT].contains(&service);
+                services.retain(|other| *other != service);
+                if is_optional && status.code() == Code::Unimplemented && !services.is_empty() {
+                    continue;
+                }
+                return Err(format!("cannot be initialised: {}", status.message()));
+            }
+            let method = match service {
+                INPUT => continue,
+                OUTPUT => "ListOperations",
                 _ => "Features",
             };
-            let response =
-                call::<_, FeaturesResponse>(&channel, service, method, FeaturesRequest {}).await;
-            match response {
-                Ok(response) => features.extend(response.features),
+            match channel.unary::<_, FeaturesResponse>(service, method, FeaturesRequest {}).await {
+                Ok(response) => features.extend(response.into_inner().features),
                 Err(status) if status.code() == Code::Unimplemented => {}
                 Err(status) => {
                     return Err(format!("does not list its features: {}", status.message()));
@@ -277,12 +300,11 @@ impl Link {
         }
         features.retain(|feature| match feature.as_str() {
             // Without the service, its changes would be applied one by one.
-            "TRANSACTIONAL" => self.has(TRANSACTIONS),
-            "ACTOR" | "DELETE_WITH_PREFIX" | "KEYS_LIKE" | "QUERY_API" => false,
+            "TRANSACTIONAL" => services.contains(&TRANSACTIONS),
+            "ACTOR" | "DELETE_WITH_PREFIX" | "KEYS_LIKE" => false,
             _ => true,
         });
-        self.features.get_or_init(|| intern(features));
-        Ok(channel)
+        Ok(Abilities { services, features: intern(features) })
     }
 
     /// Calls the component and waits for the response until `due`.
@@ -294,8 +316,7 @@ impl Link {
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let timeout_message =
-            || format!("the pluggable component at {} did not answer in time", self.socket());
+        let timeout_message = || format!("{} did not answer in time", self.target.peer);
         let channel = within(&*self.world, due, self.ready()).await;
         let channel =
             channel.unwrap_or_else(|_| Err(timeout_message())).map_err(CallFailure::Unreachable)?;
@@ -310,27 +331,9 @@ impl Link {
     pub(super) fn failed(&self, status: Status) -> CallFailure {
         match status.source() {
             None => CallFailure::Refused(Box::new(status)),
-            Some(error) => CallFailure::NoResponse(format!(
-                "the pluggable component at {} went away: {error}",
-                self.socket()
-            )),
+            Some(error) => {
+                CallFailure::NoResponse(format!("{} went away: {error}", self.target.peer))
+            }
         }
     }
-
-    fn socket(&self) -> std::path::Display<'_> {
-        self.offer.socket.display()
-    }
-}
-
-async fn call<Q, A>(channel: &Channel, service: &str, method: &str, message: Q) -> Result<A, Status>
-where
-    Q: prost::Message + Send + Sync + 'static,
-    A: prost::Message + Default + Send + Sync + 'static,
-{
-    let path = PathAndQuery::try_from(format!("/{PACKAGE}{service}/{method}"));
-    let path = path.map_err(|error| Status::internal(error.to_string()))?;
-    let mut client = Grpc::new(channel.clone());
-    client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let response = client.unary(tonic::Request::new(message), path, ProstCodec::<Q, A>::default());
-    Ok(response.await?.into_inner())
 }

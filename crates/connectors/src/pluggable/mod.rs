@@ -4,23 +4,28 @@
 //! socket's file name is the second half of the type, so that `mine.sock` serves `state.mine` if it has the service of a
 //! state store. Which services it has is asked by gRPC reflection.
 //!
-//! A component is initialised on every new connection, so it may be restarted.
+//! A component is initialised on every new connection, so it may be restarted. The [`companion`] is one that the runtime starts itself.
 
 pub(crate) mod bindings;
+mod channel;
+pub mod companion;
 mod connection;
 mod intern;
 pub(crate) mod pubsub;
 pub(crate) mod secrets;
 pub(crate) mod state;
+mod state_services;
 
-pub use connection::Link;
+pub use connection::{CONSUMER_ID, Link};
 
 use crate::CONNECT_WITHIN;
-use connection::Channel;
+use channel::Channel;
+use companion::{Launch, Processes};
+use connection::{Peer, Target};
 use futures_util::{future::join_all, stream};
 use http::uri::PathAndQuery;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_resources::type_catalog::Block;
+use outrigger_resources::{Component, Settings, type_catalog::Block};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -60,6 +65,7 @@ pub struct Sockets {
     world: Arc<dyn World>,
     /// Connections in use, so that a reload keeps unchanged components. Each is listed once for every app that has it.
     links: Mutex<Vec<(String, Weak<Link>)>>,
+    companions: Processes,
 }
 
 /// A discovered pluggable component.
@@ -82,7 +88,7 @@ impl Sockets {
     #[must_use]
     pub fn new(folder: Option<&str>, world: Arc<dyn World>) -> Self {
         let folder = folder.filter(|folder| !folder.is_empty()).unwrap_or(FOLDER).into();
-        Self { folder, world, links: Mutex::default() }
+        Self { folder, world, links: Mutex::default(), companions: Processes::default() }
     }
 
     /// The socket folder.
@@ -122,22 +128,16 @@ impl Sockets {
         type_names: impl IntoIterator<Item = &'a str>,
     ) -> BTreeMap<&'a str, Result<Offer, String>> {
         let query = self.named(type_names).into_iter().map(|(type_name, (socket, _))| async move {
-            (type_name, self.offer(type_name, socket).await)
+            Some((type_name, self.offer(type_name, socket).await.transpose()?))
         });
-        join_all(query).await.into_iter().collect()
+        join_all(query).await.into_iter().flatten().collect()
     }
 
-    async fn offer(&self, type_name: &str, socket: PathBuf) -> Result<Offer, String> {
-        let wanted: &[&'static str] = match Block::of(type_name) {
-            Some(Block::State) => &[STATE, TRANSACTIONS],
-            Some(Block::Pubsub) => &[PUBSUB],
-            Some(Block::Bindings) => &[INPUT, OUTPUT],
-            Some(Block::SecretStores) => &[SECRETS],
-            _ => &[],
-        };
+    async fn offer(&self, type_name: &str, socket: PathBuf) -> Result<Option<Offer>, String> {
+        let wanted = services_of(type_name);
         let shown = socket.display();
         let query = async {
-            let channel = Channel::open(&socket, "", &self.world).await?;
+            let channel = Channel::open(&socket, &[], &self.world).await?;
             let found = services(channel).await;
             found.map_err(|status| format!("does not list its services: {}", status.message()))
         };
@@ -149,12 +149,16 @@ impl Sockets {
             |service: &&&str| found.iter().any(|one| one.strip_prefix(PACKAGE) == Some(**service));
         let services: Vec<&'static str> = wanted.iter().filter(has).copied().collect();
         if services.is_empty() {
+            // A `mysql.sock` that is a state store leaves `bindings.mysql` to the runtime.
+            if crate::has_connector(type_name) || companion::has_type(type_name) {
+                return Ok(None);
+            }
             let needed = wanted.first().copied().unwrap_or("such");
             return Err(format!(
                 "the pluggable component at {shown} has no service {PACKAGE}{needed}"
             ));
         }
-        Ok(Offer { socket, services })
+        Ok(Some(Offer { socket, services }))
     }
 
     /// Connects to the component behind `offer` and initialises it with `settings`.
@@ -183,10 +187,46 @@ impl Sockets {
         settings: BTreeMap<String, String>,
         init_timeout: Duration,
     ) -> Result<Arc<Link>, String> {
-        let link =
-            self.register(app, Link::new(offer, component, settings, init_timeout, &self.world));
-        link.ready().await?;
+        let target = Target {
+            peer: Peer::Socket(offer.socket),
+            services: offer.services,
+            component: component.to_owned(),
+            settings,
+        };
+        let link = self.register(app, Link::new(target, init_timeout, &self.world));
+        link.open().await?;
         Ok(link)
+    }
+
+    /// The link to `component` in the companion, which runs for as long as it has a link. [`Link::open`] must succeed before it is used.
+    pub fn companion_link(
+        &self,
+        launch: &Launch,
+        component: &Component,
+        settings: BTreeMap<String, String>,
+    ) -> Arc<Link> {
+        let mut services = services_of(&component.type_name).to_vec();
+        // A direction that is not used may lack its settings or its permissions.
+        let direction = Settings::new(component, &settings).text("direction");
+        match direction.map(|text| text.trim().to_ascii_lowercase()).as_deref() {
+            Some("input") => services.retain(|service| *service != OUTPUT),
+            Some("output") => services.retain(|service| *service != INPUT),
+            _ => {}
+        }
+        let peer = Peer::Companion {
+            process: self.companions.get(launch, &self.world),
+            type_name: component.type_name.clone(),
+            version: component.version.clone(),
+        };
+        let target = Target { peer, services, component: component.head.name.clone(), settings };
+        // The companion tells instances apart by their connections, so apps need no names for them.
+        self.register("", Link::new(target, component.init_timeout, &self.world))
+    }
+
+    /// Stops the companion, and gives it `time` to end.
+    pub async fn close(&self, time: Duration) {
+        let due = Deadline::after(&*self.world, time);
+        within(&*self.world, due, self.companions.close()).await.unwrap_or_default();
     }
 
     /// Returns a link in use that is like `new`, or else `new`.
@@ -204,6 +244,17 @@ impl Sockets {
             links.push((app.to_owned(), weak));
         }
         link
+    }
+}
+
+/// The services that a component of this type can have.
+fn services_of(type_name: &str) -> &'static [&'static str] {
+    match Block::of(type_name) {
+        Some(Block::State) => &[STATE, TRANSACTIONS],
+        Some(Block::Pubsub) => &[PUBSUB],
+        Some(Block::Bindings) => &[INPUT, OUTPUT],
+        Some(Block::SecretStores) => &[SECRETS],
+        _ => &[],
     }
 }
 

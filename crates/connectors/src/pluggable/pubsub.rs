@@ -1,6 +1,10 @@
 //! Brokers that pluggable components offer.
 
-use super::connection::{CallFailure, Channel, Link, MESSAGE_BYTES_MAX};
+use super::{
+    channel::{CallFailure, Channel, MESSAGE_BYTES_MAX},
+    companion,
+    connection::Link,
+};
 use futures_util::{
     FutureExt, StreamExt,
     future::{Either, select},
@@ -8,6 +12,7 @@ use futures_util::{
 };
 use outrigger_events::{
     ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
+    dead_letter::Cause,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::components::v1::{self as pb, pub_sub_client::PubSubClient};
@@ -22,6 +27,8 @@ use tonic::{Response, Status, Streaming};
 
 /// How long a component has to refuse a subscription. The protocol does not confirm one.
 const SUBSCRIBE_WAIT: Duration = Duration::from_millis(300);
+/// How long the companion has to confirm a subscription, for which it may first create a queue.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(60);
 /// Capacity of the queue of acknowledgements.
 const ACKS_MAX: usize = 1024;
 
@@ -34,6 +41,13 @@ pub(crate) struct PluggableBroker {
 
 fn client(channel: Channel) -> PubSubClient<Channel> {
     PubSubClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// Whether a message that is given up for `cause` is reported as failed. An acknowledgement would keep it from the broker's
+/// own dead-letter queue.
+fn takes_back(link: &Link, cause: Cause) -> bool {
+    matches!(cause, Cause::Exhausted | Cause::Crashed)
+        && link.companion_type().is_some_and(companion::has_dead_letters)
 }
 
 impl PluggableBroker {
@@ -137,14 +151,22 @@ impl ExternalBroker for PluggableBroker {
         Ok(Some(Arc::new(Self { link: Arc::clone(&self.link), metadata: metadata.clone() })))
     }
 
+    fn takes_back(&self, cause: Cause) -> bool {
+        takes_back(&self.link, cause)
+    }
+
+    fn group<'a>(&'a self, group: &'a str) -> &'a str {
+        self.link.only_group().unwrap_or(group)
+    }
+
     fn read<'a>(
         &'a self,
         topic: &'a str,
-        _group: &'a str,
+        group: &'a str,
         _member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            let link = Arc::clone(&self.link);
+            let link = self.link.for_group(group);
             let channel = link.ready().await.map_err(SubscribeError::External)?;
             let (acks, waiting) = mpsc::channel(ACKS_MAX);
             let topic = pb::Topic { name: topic.to_owned(), metadata: self.metadata.clone() };
@@ -156,10 +178,15 @@ impl ExternalBroker for PluggableBroker {
             let pulling: Pulling = Box::pin(async move {
                 client(channel).pull_messages(requests).await.map(Response::into_inner)
             });
-            let messages = match select(pulling, link.world().sleep(SUBSCRIBE_WAIT)).await {
+            let wait = if link.is_to_companion() { CONFIRM_WITHIN } else { SUBSCRIBE_WAIT };
+            let messages = match select(pulling, link.world().sleep(wait)).await {
                 Either::Left((Ok(messages), _)) => Messages::Open(Box::new(messages)),
                 Either::Left((Err(status), _)) => {
                     return Err(SubscribeError::External(link.failed(status).to_string()));
+                }
+                Either::Right(_) if link.is_to_companion() => {
+                    let why = "the broker has not confirmed the subscription in time";
+                    return Err(SubscribeError::External(why.to_owned()));
                 }
                 Either::Right(((), pulling)) => Messages::Opening(pulling),
             };
@@ -194,11 +221,11 @@ impl Messages {
     }
 }
 
-/// The component's ids of unacknowledged messages, by receipt number.
+/// The acknowledgements that have yet to be sent, by receipt number.
 #[derive(Default)]
 struct Unsettled {
     read: u64,
-    ids: HashMap<u64, String>,
+    acks: HashMap<u64, pb::PullMessagesRequest>,
 }
 
 struct PluggableReader {
@@ -218,7 +245,8 @@ impl PluggableReader {
         let mut unsettled = self.unsettled();
         unsettled.read += 1;
         let number = unsettled.read;
-        unsettled.ids.insert(number, message.id);
+        let ack = pb::PullMessagesRequest { ack_message_id: message.id, ..Default::default() };
+        unsettled.acks.insert(number, ack);
         Received {
             receipt: Receipt { group: 0, number },
             data: message.data,
@@ -248,15 +276,23 @@ impl Reader for PluggableReader {
         })
     }
 
+    fn give_up(&self, receipt: Receipt, cause: Cause) {
+        if takes_back(&self.link, cause)
+            && let Some(ack) = self.unsettled().acks.get_mut(&receipt.number)
+        {
+            let message = "the app has failed to handle it".to_owned();
+            ack.ack_error = Some(pb::AckMessageError { message });
+        }
+    }
+
     fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let acks = self.acks.lock().await;
             let acks = acks.as_ref().ok_or("the subscription has ended")?;
             for receipt in receipts {
-                let id = self.unsettled().ids.remove(&receipt.number);
-                let Some(ack_message_id) = id else { continue };
-                let answer = pb::PullMessagesRequest { ack_message_id, ..Default::default() };
-                let sent = acks.send(answer).await;
+                let ack = self.unsettled().acks.remove(&receipt.number);
+                let Some(ack) = ack else { continue };
+                let sent = acks.send(ack).await;
                 sent.map_err(|_| "the pluggable component no longer accepts responses")?;
             }
             Ok(())

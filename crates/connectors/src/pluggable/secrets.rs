@@ -1,6 +1,9 @@
 //! Secret stores that pluggable components offer.
 
-use super::connection::{CallFailure, Channel, Link, MESSAGE_BYTES_MAX};
+use super::{
+    channel::{CallFailure, Channel, MESSAGE_BYTES_MAX},
+    connection::Link,
+};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::components::v1::{self as pb, secret_store_client::SecretStoreClient};
 use outrigger_secrets::{Metadata, Secret, SecretError, SecretStore};

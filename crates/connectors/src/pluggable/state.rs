@@ -2,7 +2,9 @@
 
 use super::{
     TRANSACTIONS,
-    connection::{CallFailure, Channel, Link, MESSAGE_BYTES_MAX},
+    channel::{CallFailure, Channel, MESSAGE_BYTES_MAX},
+    connection::Link,
+    state_services,
 };
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -19,8 +21,8 @@ use outrigger_proto::{
     rpc,
 };
 use outrigger_state::{
-    ApplyError, Change, Concurrency, Consistency, Delete, ExternalStore, GetError, Item, Listing,
-    Set, StoreStatus, Ttl,
+    ApplyError, Change, Concurrency, Consistency, Delete, ExternalStore, GetError, Item, Listed,
+    Listing, PARTITION_KEY, Refusal, Set, StoreQuery, StoreStatus, Ttl,
 };
 use prost::Message;
 use std::{
@@ -28,6 +30,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tokio::sync::OnceCell;
 use tonic::Code;
 
 /// How long a read may take.
@@ -37,12 +40,16 @@ const TTL: &str = "ttlInSeconds";
 const EXPIRES_AT: &str = "ttlExpireTime";
 
 /// A state store behind a socket.
+#[derive(Clone)]
 pub(crate) struct PluggableStore {
     link: Arc<Link>,
+    location: Option<Arc<str>>,
+    /// The most changes of a transaction, once the store has been asked.
+    operations_max: Arc<OnceCell<Option<usize>>>,
     /// The metadata of reads and transactions.
     metadata: BTreeMap<String, String>,
-    /// Whether reads ask for strong consistency.
-    is_strong: bool,
+    /// The consistency that the request asks of reads.
+    consistency: Consistency,
 }
 
 fn client(channel: Channel) -> StateStoreClient<Channel> {
@@ -51,12 +58,28 @@ fn client(channel: Channel) -> StateStoreClient<Channel> {
 
 impl PluggableStore {
     pub(crate) fn new(link: Arc<Link>) -> Self {
-        Self { link, metadata: BTreeMap::new(), is_strong: false }
+        Self {
+            location: link.location().map(Arc::from),
+            link,
+            operations_max: Arc::default(),
+            metadata: BTreeMap::new(),
+            consistency: Consistency::Unspecified,
+        }
     }
 
     fn get_request(&self, key: &str) -> pb::GetRequest {
-        let (metadata, consistency) = (self.metadata.clone(), consistency(self.is_strong));
-        pb::GetRequest { key: key.to_owned(), metadata, consistency }
+        let is_strong = match self.consistency {
+            Consistency::Strong => true,
+            Consistency::Eventual => false,
+            // Actors, caches and the outbox must read the last write, and DynamoDB's default does not. Cosmos DB refuses
+            // a stronger level than its account has.
+            Consistency::Unspecified => self.link.is_to_companion() && !self.is_partitioned(),
+        };
+        pb::GetRequest {
+            key: key.to_owned(),
+            metadata: self.metadata.clone(),
+            consistency: consistency(is_strong),
+        }
     }
 
     /// Whether the component has the transaction service and reports the feature for this store.
@@ -90,10 +113,73 @@ impl PluggableStore {
         Deadline::after(&**self.link.world(), READ_TIMEOUT)
     }
 
-    async fn transact(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
-        if changes.len() < 2 || !self.has_transactions() {
+    async fn evaluate(&self, query: &StoreQuery) -> Result<Option<Listing>, GetError> {
+        let response = match state_services::query(&self.link, query, self.read_deadline()).await {
+            Ok(response) => response,
+            Err(failed) if failed.is_unimplemented() => return Ok(None),
+            Err(CallFailure::Refused(status))
+                if status.code() == Code::InvalidArgument && status.details().is_empty() =>
+            {
+                return Err(GetError::Refused(Refusal::unsupported(status.message())));
+            }
+            Err(failed) => return Err(get_error(&failed)),
+        };
+        let mut entries = Vec::with_capacity(response.items.len());
+        for one in response.items {
+            if !one.error.is_empty() {
+                // The key may be another app's, so it is not named.
+                return Err(GetError::Store(StoreFault::Damaged(one.error)));
+            }
+            if let Some(item) = item(one.data, one.etag, one.content_type, &BTreeMap::new()) {
+                entries.push(Listed { key: one.key, item });
+            }
+        }
+        Ok(Some(Listing { entries, next: Some(response.token).filter(|token| !token.is_empty()) }))
+    }
+
+    /// Whether a transaction may have `count` changes.
+    async fn fits(&self, count: usize, due: Deadline) -> Result<bool, ApplyError> {
+        let asking = || Box::pin(state_services::operations_max(&self.link, due));
+        let max = self.operations_max.get_or_try_init(asking).await;
+        let max = max.map_err(|failed| get_error(&failed).before_write())?;
+        Ok(max.is_none_or(|max| count <= max))
+    }
+
+    /// Puts all `changes` into the partition of their transaction.
+    fn place(&self, changes: &mut [Change]) -> Result<(), ApplyError> {
+        let Some(partition) = self.metadata.get(PARTITION_KEY) else {
+            if changes.len() < 2 {
+                return Ok(());
+            }
+            // The keys would go to a partition in which no read looks for them.
+            let why = format!("a transaction of several keys needs the metadata {PARTITION_KEY}");
+            return Err(ApplyError::Refused(Refusal::unsupported(why)));
+        };
+        for Change::Set(Set { metadata, .. }) | Change::Delete(Delete { metadata, .. }) in changes {
+            metadata.insert(PARTITION_KEY.to_owned(), partition.clone());
+        }
+        Ok(())
+    }
+
+    async fn transact(&self, mut changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
+        if self.is_partitioned() {
+            self.place(&mut changes)?;
+        }
+        let count = changes.len();
+        if count < 2 || !self.has_transactions() {
             return self.apply_each(changes, due).await;
         }
+        if !self.fits(count, due).await? {
+            return Err(ApplyError::TooManyOperations { count });
+        }
+        self.send_transaction(changes, due).await
+    }
+
+    async fn send_transaction(
+        &self,
+        changes: Vec<Change>,
+        due: Deadline,
+    ) -> Result<(), ApplyError> {
         let suspect = only_suspect(&changes);
         let steps = changes.into_iter().map(|change| match change {
             Change::Set(set) => Step::Set(set_request(set)),
@@ -111,12 +197,30 @@ impl PluggableStore {
         result.map_err(|failed| apply_error(&failed, suspect, false))
     }
 
-    /// Sends several sets, or several deletes, in one call: as a transaction if the store has them.
+    /// Whether a bulk write of `count` changes can be a transaction.
+    async fn can_be_atomic(&self, count: usize, due: Deadline) -> Result<bool, ApplyError> {
+        if !self.has_transactions() || self.is_partitioned() {
+            return Ok(false);
+        }
+        // Dapr asks for the limit only before a transaction, and a user's program may rely on that.
+        if !self.link.is_to_companion() && !self.operations_max.initialized() {
+            return Ok(true);
+        }
+        self.fits(count, due).await
+    }
+
+    /// Sends several sets, or several deletes, in one call: as a transaction if possible.
     async fn bulk(&self, changes: Vec<Change>, due: Deadline) -> Result<(), ApplyError> {
+        if changes.len() < 2 {
+            return self.apply_each(changes, due).await;
+        }
+        if self.can_be_atomic(changes.len(), due).await? {
+            return self.send_transaction(changes, due).await;
+        }
         // A store may apply the items in any order.
         let keys: HashSet<&str> = changes.iter().map(Change::key).collect();
-        if changes.len() < 2 || keys.len() < changes.len() || self.has_transactions() {
-            return self.transact(changes, due).await;
+        if keys.len() < changes.len() {
+            return self.apply_each(changes, due).await;
         }
         let (mut sets, mut deletes) = (Vec::new(), Vec::new());
         for change in changes.iter().cloned() {
@@ -138,10 +242,10 @@ impl PluggableStore {
                 .await
                 .map(drop)
         } else {
-            return self.transact(changes, due).await;
+            return self.apply_each(changes, due).await;
         };
         match result {
-            Err(failed) if failed.is_unimplemented() => self.transact(changes, due).await,
+            Err(failed) if failed.is_unimplemented() => self.apply_each(changes, due).await,
             result => result.map_err(|failed| apply_error(&failed, only_suspect(&changes), true)),
         }
     }
@@ -186,10 +290,7 @@ impl ExternalStore for PluggableStore {
                     found => found,
                 },
             };
-            found.map_err(|failed| match own_status(&failed, true) {
-                Some(status) => GetError::Status(status),
-                None => GetError::Store(StoreFault::Unavailable(failed.to_string())),
-            })
+            found.map_err(|failed| get_error(&failed))
         })
     }
 
@@ -219,13 +320,36 @@ impl ExternalStore for PluggableStore {
         false
     }
 
+    fn query<'a>(
+        &'a self,
+        query: &'a StoreQuery,
+    ) -> BoxFuture<'a, Result<Option<Listing>, GetError>> {
+        Box::pin(self.evaluate(query))
+    }
+
+    fn operations_max(&self) -> Option<usize> {
+        self.operations_max.get().copied().flatten()
+    }
+
+    fn has_exact_capabilities(&self) -> bool {
+        self.link.is_to_companion()
+    }
+
+    /// A user's own program has always got the keys of actors without a partition, and must find them there.
+    fn is_partitioned(&self) -> bool {
+        self.link.is_to_companion() && self.link.features().contains(&"PARTITION_KEY")
+    }
+
+    fn location(&self) -> Option<&str> {
+        self.location.as_deref()
+    }
+
     fn for_request(
         &self,
         metadata: &BTreeMap<String, String>,
         consistency: Consistency,
     ) -> Option<Arc<dyn ExternalStore>> {
-        let is_strong = consistency == Consistency::Strong;
-        Some(Arc::new(Self { link: Arc::clone(&self.link), metadata: metadata.clone(), is_strong }))
+        Some(Arc::new(Self { metadata: metadata.clone(), consistency, ..self.clone() }))
     }
 
     fn capabilities(&self) -> &'static [&'static str] {
@@ -246,6 +370,13 @@ fn only_suspect(changes: &[Change]) -> Option<(String, String)> {
     match (conditional.next(), conditional.next()) {
         (Some(only), None) => Some(key_and_etag(only)),
         _ => None,
+    }
+}
+
+fn get_error(failed: &CallFailure) -> GetError {
+    match own_status(failed, true) {
+        Some(status) => GetError::Status(status),
+        None => GetError::Store(StoreFault::Unavailable(failed.to_string())),
     }
 }
 

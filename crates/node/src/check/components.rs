@@ -1,9 +1,16 @@
 //! What building the components would find in their settings, as far as that shows without their servers.
 
 use super::{Files, Group, VARIABLE_NOT_SET};
-use crate::{blocks::BLOCKS, components::pipelines, settings::app::AppSettings};
+use crate::{
+    blocks::BLOCKS,
+    components::{backend, pipelines},
+    settings::app::AppSettings,
+};
 use outrigger_command::Environment;
-use outrigger_connectors::metadata::{self, ServedBy};
+use outrigger_connectors::{
+    metadata::{self, ServedBy},
+    pluggable::companion,
+};
 use outrigger_kubernetes::feed::SECRET_STORE;
 use outrigger_resources::{
     Body, Component, Issue, Settings, Severity, ValueSource, resolve, resolve_headers, resolve_tls,
@@ -155,7 +162,8 @@ pub fn written_settings(component: &Component) -> Vec<Issue> {
 
 fn setting_findings(component: &Component, mut values: BTreeMap<String, String>) -> Vec<Issue> {
     let settings = Settings::new(component, &values);
-    let is_external = outrigger_connectors::has_connector(&component.type_name)
+    let kind = &component.type_name;
+    let is_external = (outrigger_connectors::has_connector(kind) || companion::has_type(kind))
         && settings.switch("embedded") != Ok(Some(true));
     let served = if is_external { ServedBy::Connector } else { ServedBy::Embedded };
     let mut issues =
@@ -165,6 +173,9 @@ fn setting_findings(component: &Component, mut values: BTreeMap<String, String>)
     issues.extend(settings.topic_scopes().err());
     if let Some(factory) = BLOCKS.factory(&component.type_name) {
         issues.extend(factory.check(component, &settings, is_external));
+    }
+    if backend::is_optional(component) {
+        issues.iter_mut().for_each(|issue| issue.severity = issue.severity.min(Severity::Warning));
     }
     issues
 }

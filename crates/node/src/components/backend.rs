@@ -9,7 +9,7 @@
 //! | a type or block this build does not have | left out | left out | left out |
 //! | any type that a pluggable component offers | outside | outside | as without it |
 //!
-//! *Outside* is the external system that the component names; if this build has no connector for it, the start fails. A
+//! *Outside* is the external system that the component names; without a connector or the companion for it, the start fails. A
 //! component that asks for the [embedded store](EMBEDDED) always gets it. A component that was served externally once
 //! stays external: a Redis that is briefly down must not be replaced by an empty store.
 //!
@@ -21,13 +21,34 @@
 
 use crate::{blocks::BLOCKS, resources::is_in_dapr_home, settings::node::ComponentsMode};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_connectors::{build_features, pluggable::Offer};
+use outrigger_connectors::{
+    build_features,
+    pluggable::{Offer, companion},
+};
 use outrigger_resources::{
     Component, ValueSource, spellings,
     type_catalog::{self, Block, HostPort, Provision},
 };
 pub(crate) use outrigger_server::factory::Backend;
 use outrigger_server::factory::EMBEDDED;
+
+/// The types with a connector that earlier releases did not serve.
+const LATE_CONNECTORS: [&str; 2] = ["pubsub.rabbitmq", "bindings.rabbitmq"];
+
+/// Whether earlier releases had nothing for this type. Their users have gone without it, or have served it from the embedded
+/// store or from their own pluggable component, and such setups must keep working.
+pub(crate) fn is_late_addition(type_name: &str) -> bool {
+    companion::has_type(type_name)
+        || LATE_CONNECTORS.iter().any(|known| known.eq_ignore_ascii_case(type_name))
+}
+
+/// Whether the runtime starts without `component` if that cannot be built, because earlier releases have left it out.
+pub(crate) fn is_optional(component: &Component) -> bool {
+    let kind = &component.type_name;
+    let was_required = type_catalog::find(kind)
+        .is_some_and(|known| matches!(known.block, Block::State | Block::Pubsub));
+    component.ignore_errors != Some(false) && is_late_addition(kind) && !was_required
+}
 
 /// The backend of a component, and a notice for the user if the type alone does not determine it.
 type Decision = (Backend, Option<String>);
@@ -44,7 +65,8 @@ impl Unserved {
     /// Whether the start must fail. By default it does for stores, which may hold data elsewhere, and for what a
     /// complete build would serve.
     pub(super) fn is_fatal(&self, component: &Component) -> bool {
-        component.ignore_errors.map_or(self.instead.is_some(), |ignored| !ignored)
+        let by_default = self.instead.is_some() && !is_optional(component);
+        component.ignore_errors.map_or(by_default, |ignored| !ignored)
     }
 
     /// The reason and the remedy, worded as the end of a sentence.
@@ -77,6 +99,8 @@ pub(super) struct Lookups<'a> {
     pub(super) was_external: bool,
     /// The pluggable component that offers its type, or why one with the right name does not.
     pub(super) plugged: Option<Result<&'a Offer, &'a String>>,
+    /// Whether the companion has its type.
+    pub(super) has_companion: bool,
 }
 
 /// Chooses the backend of `component`, by the table in the module documentation.
@@ -118,7 +142,9 @@ pub fn unsupported_type(component: &Component) -> Option<String> {
     if outrigger_server::middleware::TYPES.contains(&component.type_name.as_str()) {
         return None;
     }
-    let lookups = Lookups { listens: &|_| false, was_external: false, plugged: None };
+    let has_companion = companion::has_type(&component.type_name);
+    let lookups =
+        Lookups { listens: &|_| false, was_external: false, plugged: None, has_companion };
     decide(component, ComponentsMode::Real, &lookups).err().map(|unserved| unserved.why)
 }
 
@@ -127,7 +153,11 @@ fn decide_in_complete_build(
     mode: ComponentsMode,
     lookups: &Lookups<'_>,
 ) -> Result<Decision, Unserved> {
-    let has_connector = outrigger_connectors::has_connector(&component.type_name);
+    // A user's program that is down is not replaced: it may keep its data in another form.
+    let is_taken =
+        is_late_addition(&component.type_name) && matches!(lookups.plugged, Some(Err(_)));
+    let has_connector = !is_taken
+        && (lookups.has_companion || outrigger_connectors::has_connector(&component.type_name));
     let known = type_catalog::find(&component.type_name).map(|known| known.provision);
     let block = Block::of(&component.type_name);
     let is_store =
@@ -144,7 +174,7 @@ fn decide_in_complete_build(
             Ok((Backend::Local, None))
         }
         _ if has_connector && !is_store => Ok((Backend::External, None)),
-        _ if is_store && (known.is_some() || mode == ComponentsMode::Embedded) => {
+        _ if is_store && (known.is_some() || has_connector || mode == ComponentsMode::Embedded) => {
             decide_external(component, mode, lookups, has_connector)
         }
         _ => {
@@ -192,15 +222,23 @@ fn decide_external(
             }
         }
     };
+    let has_embedded_past = !has_connector || is_late_addition(type_name) && !lookups.was_external;
+    if has_embedded_past && is_in_dapr_home(&component.origin) && mode == ComponentsMode::Auto {
+        let rest = if has_connector {
+            "so the system that it names is used only with --components=real"
+        } else {
+            "and there is no connector for that system yet"
+        };
+        return embedded(&format!("it comes from the home folder, {rest}"));
+    }
     if has_connector {
         let place = place.map_or_else(|| "the system it names".to_owned(), ToString::to_string);
         let message = format!("{} ({type_name}) is served by {place}", head.name);
         return Ok((Backend::External, Some(message)));
     }
-    if is_in_dapr_home(&component.origin) && mode == ComponentsMode::Auto {
-        return embedded(
-            "it comes from the home folder, and there is no connector for that system yet",
-        );
+    if let Some(Err(why)) = lookups.plugged {
+        let instead = "start that program, or remove its socket".to_owned();
+        return Err(Unserved { why: why.clone(), instead: Some(instead) });
     }
     let why = format!("{why}this build has no connector for that system yet");
     let instead = format!(
@@ -223,7 +261,7 @@ mod tests {
     use std::path::Path;
 
     const LISTENS: Lookups<'static> =
-        Lookups { listens: &|_| true, was_external: false, plugged: None };
+        Lookups { listens: &|_| true, was_external: false, plugged: None, has_companion: false };
 
     fn component(kind: &str, setting: &str, value: &str) -> Component {
         let text = format!(
@@ -249,7 +287,7 @@ mod tests {
             "state.memcached" => "hosts",
             _ => "redisHost",
         };
-        let lookups = Lookups { listens: &|_| listens, was_external: false, plugged: None };
+        let lookups = Lookups { listens: &|_| listens, ..LISTENS };
         let decided = decide(&component(kind, setting, host), mode, &lookups);
         decided.map(|(backend, message)| (backend, message.is_some())).ok()
     }

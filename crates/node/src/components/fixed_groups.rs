@@ -1,8 +1,10 @@
 //! Refuses Kafka's `consumerGroup` where it puts two readers of one topic into the same group.
 //!
-//! Kafka would take them for two instances of one reader, and give each only a part of the events.
+//! Kafka would take them for two instances of one reader, and give each only a part of the events. So would a broker whose
+//! topics are plain queues.
 
-use crate::settings::app::AppSettings;
+use super::plugged::Plugged;
+use crate::{check::Strictness, settings::app::AppSettings};
 use outrigger_command::failure::Failure;
 use outrigger_events::api::{PubsubComponent, ReservedTopics};
 use outrigger_resources::{Component, saga::Trigger};
@@ -22,9 +24,19 @@ pub(super) fn check(
     declared: &[&Component],
     built: &mut Components,
     app: &AppSettings,
+    strictness: Strictness,
 ) -> Result<(), Failure> {
-    for component in declared.iter().filter(|it| has_fixed_group(it)) {
+    for component in declared {
         let name = &component.head.name;
+        let link = built.of::<Plugged>().get(name).map(|plugged| &plugged.0);
+        // A user's own program also has one group, but may give each reader every event.
+        let has_one_group = link.is_some_and(|link| {
+            link.only_group().is_some()
+                || !link.is_to_companion() && strictness == Strictness::Strict
+        });
+        if !has_one_group && !has_fixed_group(component) {
+            continue;
+        }
         let Some(pubsub) = built.of::<PubsubComponent>().get(name) else { continue };
         if !pubsub.broker.is_external() {
             continue;
@@ -34,6 +46,14 @@ pub(super) fn check(
             let has_app = readers.contains(APP);
             let count = readers.len();
             let readers = Vec::from_iter(readers).join(" and ");
+            if count > 1 && has_one_group {
+                let message = format!(
+                    "it has only one consumer group, so {readers} would each get only a part of the events of {topic}"
+                );
+                return Err(unusable(component, &message).help(
+                    "give each reader its own topic, or use a type that has consumer groups",
+                ));
+            }
             if count > 1 {
                 let message = format!(
                     "with its {FIXED_GROUP}, {readers} would each get only a part of the events of {topic}"
@@ -47,7 +67,9 @@ pub(super) fn check(
             }
         }
         let expects_app = app.channel.as_ref().is_some_and(|it| it.port.is_some());
-        built.insert(name.clone(), Arc::new(ReservedTopics::new(reserved, expects_app)));
+        let reserved = ReservedTopics::new(reserved, expects_app);
+        let is_strict = has_one_group || strictness == Strictness::Strict;
+        built.insert(name.clone(), Arc::new(reserved.strict(is_strict)));
     }
     Ok(())
 }

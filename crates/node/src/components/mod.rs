@@ -12,6 +12,7 @@ mod fixed_groups;
 pub(crate) mod gateway;
 pub(super) mod ineffective;
 pub(crate) mod pipelines;
+pub(crate) mod plugged;
 mod references;
 pub(crate) mod sandbox;
 pub(super) mod served_externally;
@@ -35,12 +36,13 @@ use outrigger_resources::{
 };
 use outrigger_server::{
     Components, Probe, Registered,
-    factory::{Assembly, EMBEDDED, OnUse, Spec, unusable},
+    factory::{Assembly, EMBEDDED, OnUse, Spec},
     middleware,
 };
+use plugged::Plugged;
 pub(super) use references::Fetched;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     net::{TcpStream, ToSocketAddrs},
     sync::{Arc, OnceLock},
@@ -115,6 +117,7 @@ pub(super) async fn build(
         endpoints: Vec::new(),
         fetched: Fetched::after(previous.map(|(_, secrets)| secrets), &*node.world),
         offers: BTreeMap::new(),
+        custom_types: BTreeSet::new(),
         plugged: None,
         ping: Arc::default(),
     };
@@ -133,7 +136,7 @@ pub(super) async fn build(
     for body in bodies {
         builder.add_document(body)?;
     }
-    fixed_groups::check(&components, &mut builder.assembly.built, app)?;
+    fixed_groups::check(&components, &mut builder.assembly.built, app, node.settings.strictness)?;
     builder.add_gateway(loaded)?;
     let Builder { assembly, endpoints, fetched, .. } = builder;
     let Assembly { built: components, notices, issues, on_use, .. } = assembly;
@@ -167,6 +170,8 @@ struct Builder<'a> {
     fetched: Fetched,
     /// By type: the pluggable component that serves it, or the reason why it cannot.
     offers: BTreeMap<String, Result<Offer, String>>,
+    /// The types of a custom build of the companion, if it was asked.
+    custom_types: BTreeSet<String>,
     /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
     /// The ping that the connector of the component being built has offered.
@@ -208,37 +213,8 @@ impl Builder<'_> {
             if self.add_stub(component)? {
                 return Ok(());
             }
-            let external = self.node.engines.served_externally();
-            let decided = {
-                let lookups = Lookups {
-                    listens: &listens,
-                    // A part is never replaced by the embedded store, to which its whole would move real keys.
-                    was_external: external.knows(name) || self.assembly.parts.contains(name),
-                    plugged: self.offers.get(kind).map(Result::as_ref),
-                };
-                backend::decide(component, self.node.settings.components, &lookups)
-            };
-            match decided {
-                Ok((backend, notice)) => {
-                    if backend == Backend::External {
-                        external.remember(name);
-                    }
-                    self.assembly.notices.extend(notice);
-                    match self.add(component, backend).await {
-                        Err(failure) if component.ignore_errors == Some(true) => {
-                            // The error may have occurred after the component was inserted.
-                            self.assembly.built.remove(name);
-                            let why = format!("as ignoreErrors says: {}", failure.what());
-                            self.node.feed().map(|feed| feed.redact(&why)).unwrap_or(why)
-                        }
-                        outcome => return outcome,
-                    }
-                }
-                Err(unserved) if unserved.is_fatal(component) => {
-                    return Err(unserved.into_failure(component));
-                }
-                Err(unserved) => unserved.explanation(),
-            }
+            let Some(why) = Box::pin(self.serve(component)).await? else { return Ok(()) };
+            why
         } else {
             DENIED.to_owned()
         };
@@ -253,14 +229,69 @@ impl Builder<'_> {
         Ok(())
     }
 
+    /// Adds `component` with the backend that is chosen for it. Returns the reason if it is left out.
+    async fn serve(&mut self, component: &Component) -> Result<Option<String>, Failure> {
+        let name = &component.head.name;
+        let kind = &component.type_name;
+        let external = self.node.engines.served_externally();
+        let has_companion = self.has_companion_for(component);
+        // Earlier releases have given these types the embedded store, whatever had their name before. So the record has the type.
+        let typed_record = (has_companion || backend::is_late_addition(kind))
+            .then(|| format!("{name} {}", kind.to_ascii_lowercase()));
+        let was_external = match &typed_record {
+            Some(record) => external.knows(record),
+            // A part is never replaced by the embedded store, to which its whole would move real keys.
+            None => external.knows(name) || self.assembly.parts.contains(name),
+        };
+        let decided = {
+            let plugged = self.offers.get(kind).map(Result::as_ref);
+            let lookups = Lookups { listens: &listens, was_external, plugged, has_companion };
+            backend::decide(component, self.node.settings.components, &lookups)
+        };
+        let (backend, notice) = match decided {
+            Ok(decision) => decision,
+            Err(unserved) if unserved.is_fatal(component) => {
+                return Err(unserved.into_failure(component));
+            }
+            Err(unserved) => return Ok(Some(unserved.explanation())),
+        };
+        if backend == Backend::External {
+            external.remember(name);
+        }
+        self.assembly.notices.extend(notice);
+        if let Err(failure) = self.add(component, backend).await {
+            return self.go_without(component, failure).map(Some);
+        }
+        if let (Backend::External, Some(record)) = (backend, typed_record) {
+            external.remember(&record);
+        }
+        Ok(None)
+    }
+
+    /// Why `component` is left out after its `failure`; or that failure, if the component is required.
+    fn go_without(&mut self, component: &Component, failure: Failure) -> Result<String, Failure> {
+        let name = &component.head.name;
+        let previous = self.assembly.previous;
+        let is_in_use =
+            previous.is_some_and(|all| all.registered.iter().any(|it| it.name == *name));
+        let why = if self.is_optional(component) && !is_in_use {
+            let Issue { message, remedy, .. } = failure.into_issue(&component.origin);
+            if remedy.is_empty() { message } else { format!("{message}; {remedy}") }
+        } else if component.ignore_errors == Some(true) {
+            format!("as ignoreErrors says: {}", failure.what())
+        } else {
+            return Err(failure);
+        };
+        // The error may have occurred after the component was inserted.
+        self.assembly.built.remove(name);
+        Ok(self.node.feed().map(|feed| feed.redact(&why)).unwrap_or(why))
+    }
+
     async fn add(&mut self, component: &Component, backend: Backend) -> Result<(), Failure> {
         let values = self.resolve(component)?;
         self.ping = Arc::default();
         self.plugged = match backend {
-            Backend::External => {
-                let plugged = self.plug(component, &values).await;
-                plugged.map_err(|reason| unusable(component, &reason))?
-            }
+            Backend::External => Box::pin(self.plug(component, &values)).await?,
             _ => None,
         };
         let connectors = self.connector_context(component).into_connectors();
@@ -278,6 +309,9 @@ impl Builder<'_> {
         let hash =
             BuildHasherDefault::<DefaultHasher>::new().hash_one((&component.type_name, &values));
         self.assembly.built.insert(component.head.name.clone(), Arc::new(Fingerprint(hash)));
+        if let Some(link) = self.plugged.clone() {
+            self.assembly.built.insert(component.head.name.clone(), Arc::new(Plugged(link)));
+        }
         let addresses = (backend == Backend::External).then(|| {
             let setting = |name: &str| {
                 let found = values.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));

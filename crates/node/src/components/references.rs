@@ -1,11 +1,11 @@
-//! Resolves what components depend on before any is built: secret references, which may name an external store, and
-//! connections to pluggable components.
+//! Resolves what components depend on before any is built: secret references, which may name an external store.
 //!
 //! A secret that is missing becomes an empty setting, unless that setting protects something or secrets are required.
 //! A lookup that fails never does: the store's last answer stays in use, and
-//! without one the component cannot be built.
+//! without one the component cannot be built. The exception is a secret that has never been read from an
+//! [optional](super::backend::is_optional) store: a setup that has always run without it keeps starting.
 
-use super::Builder;
+use super::{Builder, backend};
 use crate::blocks::BLOCKS;
 use futures_util::future::join_all;
 use outrigger_command::failure::{Exit, Failure};
@@ -44,6 +44,8 @@ pub(crate) struct Fetched {
     failures: BTreeMap<Place, String>,
     /// What each `{uuid}` is derived from. A new one would make a new consumer group.
     pub(super) uuid_seed: [u64; 2],
+    /// The components that are left out because the companion could not initialise them.
+    pub(super) unopened: Vec<Arc<Link>>,
 }
 
 impl Fetched {
@@ -53,14 +55,20 @@ impl Fetched {
         Self { uuid_seed, ..Self::default() }
     }
 
-    /// Whether a lookup that has failed would succeed with the stores among `components`.
+    /// Whether the companion can now initialise a component that is left out.
+    pub(crate) async fn has_opened(&self) -> bool {
+        join_all(self.unopened.iter().map(|link| link.open())).await.iter().any(Result::is_ok)
+    }
+
+    /// Whether a lookup that has failed would succeed with the stores among `components`, or a component [has opened](Self::has_opened).
     pub(crate) async fn has_recovered(&self, world: &dyn World, components: &Components) -> bool {
         let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
         let lookups = self.failures.keys().filter_map(|place| {
             let store = components.of::<SecretComponent>().get(&place.0)?;
             Some(look_up(world, due, store, &place.1))
         });
-        join_all(lookups).await.iter().any(Result::is_ok)
+        let has_secret = join_all(lookups).await.iter().any(Result::is_ok);
+        has_secret || self.has_opened().await
     }
 }
 
@@ -121,9 +129,7 @@ impl Builder<'_> {
         components: &[&Component],
         bodies: &[&Body],
     ) -> Result<(), Failure> {
-        let types = components.iter().map(|component| component.type_name.as_str());
-        let offers = self.node.sockets.find(types).await.into_iter();
-        self.offers = offers.map(|(kind, offer)| (kind.to_owned(), offer)).collect();
+        self.find_programs(components).await?;
         let stage = |one: &&Component| {
             BLOCKS.factory(&one.type_name).map(Factory::stage).unwrap_or_default()
         };
@@ -148,14 +154,23 @@ impl Builder<'_> {
             // The controller has resolved these, so the pod needs no right to read Secrets.
             wanted.retain(|(store, _)| store != SECRET_STORE);
         }
+        let optional_stores = self.optional_components();
+        let is_optional = |(store, _): &Place| optional_stores.contains(store);
+        let external = self.node.engines.served_externally();
+        let record = |(store, name): &Place| format!("{store} secret {name:?}");
         let Fetched { answers, failures, .. } = &mut self.fetched;
         wanted.retain(|place| !answers.contains_key(place) && !failures.contains_key(place));
         let world = &*self.node.world;
         let built = &self.assembly.built;
         let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
         let earlier = |place: &Place| self.previous_secrets?.answers.get(place);
+        let was_read = |place: &Place| {
+            earlier(place).is_some_and(Result::is_ok)
+                || is_optional(place) && external.knows(&record(place))
+        };
         let lookups = wanted.iter().map(|place| {
-            let (store, was_read) = (&place.0, earlier(place).is_some_and(Result::is_ok));
+            let store = &place.0;
+            let was_read = was_read(place);
             async move {
                 match built.of::<SecretComponent>().get(store) {
                     Some(store) => look_up(world, due, store, &place.1).await,
@@ -176,10 +191,30 @@ impl Builder<'_> {
                     .notices
                     .push(format!("the secret {name} of {store} stays as it was: {why}"));
             }
-            let answer = outcome.map_err(|why| failures.insert(place.clone(), why)).ok();
+            if is_optional(place) && matches!(outcome, Ok(Ok(_))) {
+                external.remember(&record(place));
+            }
+            let answer = match outcome {
+                Ok(answer) => Some(answer),
+                Err(why) => {
+                    failures.insert(place.clone(), why.clone());
+                    (is_optional(place) && !was_read(place)).then_some(Err(why))
+                }
+            };
             answers
                 .extend(answer.or_else(|| earlier(place).cloned()).map(|it| (place.clone(), it)));
         }
+    }
+
+    /// The names of the components without which the runtime starts by default.
+    fn optional_components(&self) -> BTreeSet<String> {
+        let optional = self.assembly.declared.iter().filter(|it| self.is_optional(it));
+        optional.map(|it| it.head.name.clone()).collect()
+    }
+
+    pub(super) fn is_optional(&self, component: &Component) -> bool {
+        backend::is_optional(component)
+            && !matches!(self.offers.get(&component.type_name), Some(Ok(_)))
     }
 
     /// Fails if there is no answer for one of the secrets that the resource at `origin` wants.
@@ -236,21 +271,5 @@ impl Builder<'_> {
             found.cloned().ok_or_else(|| format!("the secret {name:?} was not read"))??;
         let value = secret.get(key).cloned();
         value.ok_or_else(|| format!("the secret {name:?} has no key {key:?}"))
-    }
-
-    /// Connects to the pluggable component that serves `component`, if one does, and gives it its settings.
-    pub(super) async fn plug(
-        &self,
-        component: &Component,
-        settings: &BTreeMap<String, String>,
-    ) -> Result<Option<Arc<Link>>, String> {
-        let Some(Ok(offer)) = self.offers.get(&component.type_name) else { return Ok(None) };
-        let mut settings = settings.clone();
-        if let Some(factory) = BLOCKS.factory(&component.type_name) {
-            factory.prepare_for_plugin(&mut settings, &self.app.id);
-        }
-        let (name, in_time) = (&component.head.name, component.init_timeout);
-        let app = outrigger_server::storage_name(&self.app.namespace, &self.app.id);
-        self.node.sockets.open_for(&app, offer.clone(), name, settings, in_time).await.map(Some)
     }
 }

@@ -56,7 +56,7 @@ pub(super) fn is_policy_off(world: &dyn World, kind: PolicyKind, name: &str) -> 
     POLICIES_IN_REAL_TIME.contains(&kind) && !is_real(world, name)
 }
 
-fn is_real(world: &dyn World, name: &str) -> bool {
+pub(super) fn is_real(world: &dyn World, name: &str) -> bool {
     world.sandbox().is_none_or(|it| it.stub_address(name).is_none())
 }
 

@@ -368,6 +368,9 @@ pub static CATALOGUE: &[Setting] = &[
         "Where external component types are served from: the real system, the embedded \
               store, or (auto) the embedded store when nothing listens at a loopback address.",
     ),
+    path("components.program", "components-program")
+        .env(&["OUTRIGGER_COMPONENTS_PROGRAM"])
+        .help("Path of outrigger-components, if it is neither beside this program nor in PATH."),
     switch("resources.strict", "strict-resources")
         .default("false")
         .help("Refuse a start or a reload for every warning about the files and the tokens."),
@@ -429,6 +432,9 @@ pub static CATALOGUE: &[Setting] = &[
         .help("While the cluster's secret changes: the one that --cluster-secret replaces."),
     switch("cluster.admit-pods", "admit-pods").env(&["OUTRIGGER_ADMIT_PODS"]).default("false").help(
         "On a node: give Kubernetes pods a certificate for their namespace, in exchange for their service account token.",
+    ),
+    switch("cluster.private-backlog", "private-backlog").default("false").help(
+        "On Kubernetes: report the backlog of another namespace only for the token of a service account in it.",
     ),
     path("pod.token-file", "pod-token-file")
         .env(&["OUTRIGGER_POD_TOKEN_FILE"])

@@ -29,6 +29,8 @@ pub struct NodeSettings {
     pub(crate) pod: Option<PodSettings>,
     /// Which backend serves component types of external systems.
     pub components: ComponentsMode,
+    /// The path of the companion, if it is not to be searched.
+    pub(crate) components_program: Option<PathBuf>,
     /// Whether apps that bring no components get a store, a broker and the like.
     pub default_components: bool,
     /// The controller, if the resources come from it.
@@ -41,6 +43,8 @@ pub struct NodeSettings {
     pub(crate) strictness: Strictness,
     /// Whether to start although work waits for a component that is gone.
     pub(crate) allows_leftovers: bool,
+    /// Whether the backlog of another namespace needs a token.
+    pub(crate) has_private_backlog: bool,
     /// Whether readiness waits for the store.
     pub(crate) is_ready_with_store: bool,
     /// Whether an app id without a namespace finds only apps of the caller's namespace.
@@ -370,12 +374,14 @@ impl NodeSettings {
             data,
             cluster,
             components: mode,
+            components_program: layers.text("components.program").map(PathBuf::from),
             default_components: layers.switch("resources.default-components"),
             feed: FeedSettings::read(layers)?,
             requires_secrets: layers.switch("resources.require-secrets"),
             paths_as_labels: false,
             strictness: Strictness::of(layers),
             allows_leftovers: layers.switch("resources.allow-leftovers"),
+            has_private_backlog: layers.switch("cluster.private-backlog"),
             is_ready_with_store: layers.switch("data.ready-with-store"),
             has_strict_app_ids: layers.switch("peer.strict-app-ids"),
             reload: layers.switch("reload.enabled"),

@@ -75,7 +75,7 @@ pub(super) async fn serve(
     for (setting, entry) in layers.without_effect() {
         tracing::debug!("{} ({}) has no effect in this build", setting.key, entry.origin);
     }
-    lifecycle::run(launch, options, world).await
+    Box::pin(lifecycle::run(launch, options, world)).await
 }
 
 /// Reads the log settings from `layers`. The tuple holds the command's defaults: format, text line format and sink.

@@ -1,0 +1,88 @@
+//! The component types of the companion, and what the protocol does not tell about them.
+
+use outrigger_resources::type_catalog;
+use std::collections::BTreeMap;
+
+/// The table from which the program's registry is generated.
+const TABLE: &str = include_str!("../../../../../components/catalog.tsv");
+
+/// The brokers in which a topic is one queue, whatever the `consumerID` is.
+const QUEUES: [&str; 2] = ["pubsub.azure.servicebus.queues", "pubsub.azure.servicebusqueues"];
+
+/// How the types of brokers begin that count deliveries, and have dead-letter queues of their own.
+const WITH_DEAD_LETTERS: [&str; 3] =
+    ["pubsub.azure.servicebus", "pubsub.aws.snssqs", "pubsub.snssqs"];
+
+/// The settings of state stores that choose a table, and hold no credentials.
+const PLACES: [&str; 11] = [
+    "region",
+    "accountName",
+    "containerName",
+    "database",
+    "databaseName",
+    "schema",
+    "schemaName",
+    "table",
+    "tableName",
+    "collection",
+    "collectionName",
+];
+
+/// Whether the companion of this release has the type, installed or not.
+#[must_use]
+pub fn has_type(type_name: &str) -> bool {
+    names_in(TABLE).any(|known| known.eq_ignore_ascii_case(type_name))
+}
+
+/// The types and aliases in the first column of `table`.
+pub(super) fn names_in(table: &str) -> impl Iterator<Item = &str> {
+    let rows = table.lines().filter(|line| !line.starts_with('#'));
+    rows.filter_map(|row| row.split_whitespace().next()).flat_map(|names| names.split(','))
+}
+
+/// Whether each `consumerID` of this broker gets all events of a topic.
+pub(in crate::pluggable) fn has_consumer_groups(type_name: &str) -> bool {
+    !QUEUES.iter().any(|known| known.eq_ignore_ascii_case(type_name))
+}
+
+/// Whether the broker has its own rules for an event that keeps failing.
+pub(in crate::pluggable) fn has_dead_letters(type_name: &str) -> bool {
+    let type_name = type_name.to_ascii_lowercase();
+    WITH_DEAD_LETTERS.iter().any(|start| type_name.starts_with(start))
+}
+
+/// Where a state store with these settings has its keys. It stays the same when a password changes.
+pub(in crate::pluggable) fn location(
+    type_name: &str,
+    settings: &BTreeMap<String, String>,
+) -> String {
+    let setting = |name: &str| {
+        let found = settings.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+        found.map(|(_, value)| value.clone())
+    };
+    let mut parts = vec![type_name.to_ascii_lowercase()];
+    parts.extend(type_catalog::addresses_in(type_name, &setting).iter().map(ToString::to_string));
+    parts.extend(PLACES.iter().filter_map(|name| Some(format!("{name}={}", setting(name)?))));
+    parts.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{QUEUES, TABLE, has_type, location, names_in};
+    use outrigger_resources::type_catalog::Block;
+
+    #[test]
+    fn each_type_has_a_block_and_no_connector() {
+        for name in names_in(TABLE) {
+            assert!(Block::of(name).is_some() && !crate::has_connector(name), "{name}");
+        }
+        assert!(QUEUES.into_iter().all(has_type));
+    }
+
+    #[test]
+    fn a_location_has_no_password() {
+        let settings = [("connectionString", "shop:secret@tcp(db:3307)/"), ("TableName", "carts")];
+        let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        assert_eq!(location("state.mysql", &settings), "state.mysql db:3307 tableName=carts");
+    }
+}

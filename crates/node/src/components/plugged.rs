@@ -1,0 +1,125 @@
+//! Connects components to the programs that serve them: a user's pluggable component, or else the companion.
+
+use super::{Builder, backend, sandbox};
+use crate::{Node, blocks::BLOCKS};
+use outrigger_command::failure::{Exit, Failure};
+use outrigger_connectors::{
+    has_connector,
+    pluggable::{
+        CONSUMER_ID, Link,
+        companion::{self, CompanionError, HOW_TO_INSTALL, Launch, PROGRAM},
+    },
+};
+use outrigger_resources::Component;
+use outrigger_server::{factory::unusable, storage_name};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The link to the program that serves the component of its name.
+#[derive(Debug)]
+pub(crate) struct Plugged(pub(crate) Arc<Link>);
+
+impl outrigger_server::Component for Plugged {}
+
+impl Node {
+    /// Whether another program serves the component `name` of the app `app_id`, or of the first app.
+    pub(crate) fn is_plugged(&self, app_id: Option<&str>, name: &str) -> bool {
+        let sidecars = self.sidecars();
+        let sidecar = sidecars.iter().find(|one| app_id.is_none_or(|id| one.app_id() == id));
+        sidecar.is_some_and(|one| one.host().components.load().of::<Plugged>().contains_key(name))
+    }
+}
+
+impl Builder<'_> {
+    /// Finds out which programs offer the types of `components`.
+    pub(super) async fn find_programs(&mut self, components: &[&Component]) -> Result<(), Failure> {
+        let types = components.iter().map(|component| component.type_name.as_str());
+        let offers = self.node.sockets.find(types).await.into_iter();
+        self.offers = offers.map(|(kind, offer)| (kind.to_owned(), offer)).collect();
+        // Only a program that the user has named may be a custom build.
+        if self.node.settings.components_program.is_none() {
+            return Ok(());
+        }
+        let unserved = components.iter().copied().find(|it| {
+            !self.offers.contains_key(&it.type_name) && backend::unsupported_type(it).is_some()
+        });
+        if let Some(component) = unserved {
+            let launch = self.launch();
+            let types = Box::pin(launch.types(&*self.node.world)).await;
+            self.custom_types = types.map_err(|why| no_companion(component, &why))?;
+        }
+        Ok(())
+    }
+
+    /// Whether the companion may serve `component`. It would take a test runtime past its stubs.
+    pub(super) fn has_companion_for(&self, component: &Component) -> bool {
+        let kind = component.type_name.to_ascii_lowercase();
+        (companion::has_type(&kind) || self.custom_types.contains(&kind))
+            && !has_connector(&kind)
+            && sandbox::is_real(&*self.node.world, &component.head.name)
+    }
+
+    /// An app's own variables may choose its cloud identity, so its companion gets them, and no other app's.
+    fn launch(&self) -> Launch {
+        let variables = self.node.environment.pairs().chain(self.app.environment.pairs());
+        Launch::new(self.node.settings.components_program.clone(), variables, &self.app.folder)
+    }
+
+    /// Connects to the program that serves `component`, if one does, and gives it its settings.
+    pub(super) async fn plug(
+        &mut self,
+        component: &Component,
+        settings: &BTreeMap<String, String>,
+    ) -> Result<Option<Arc<Link>>, Failure> {
+        let sockets = &self.node.sockets;
+        if let Some(Ok(offer)) = self.offers.get(&component.type_name) {
+            let app = storage_name(&self.app.namespace, &self.app.id);
+            let name = &component.head.name;
+            let settings = self.prepared(component, settings.clone());
+            let opening =
+                sockets.open_for(&app, offer.clone(), name, settings, component.init_timeout);
+            return opening.await.map(Some).map_err(|why| unusable(component, &why));
+        }
+        if !self.has_companion_for(component) {
+            return Ok(None);
+        }
+        // The runtime sets this entry too, and the component must not get it in two spellings.
+        let settings = settings.iter().map(|(name, value)| {
+            let name =
+                if name.eq_ignore_ascii_case(CONSUMER_ID) { CONSUMER_ID } else { name.as_str() };
+            (name.to_owned(), value.clone())
+        });
+        let settings = self.prepared(component, settings.collect());
+        let launch = self.launch();
+        let link = sockets.companion_link(&launch, component, settings);
+        // One that is in use reconnects by itself, so its outage need not refuse a reload.
+        let previous =
+            self.assembly.previous.and_then(|all| all.of::<Plugged>().get(&component.head.name));
+        if previous.is_some_and(|previous| Arc::ptr_eq(&previous.0, &link)) {
+            return Ok(Some(link));
+        }
+        let opened = link.open().await;
+        let Err(why) = opened else { return Ok(Some(link)) };
+        self.fetched.unopened.push(link);
+        Err(match launch.find() {
+            Ok(_) => unusable(component, &why),
+            Err(missing) => no_companion(component, &missing),
+        })
+    }
+
+    fn prepared(
+        &self,
+        component: &Component,
+        mut settings: BTreeMap<String, String>,
+    ) -> BTreeMap<String, String> {
+        if let Some(factory) = BLOCKS.factory(&component.type_name) {
+            factory.prepare_for_plugin(&mut settings, &self.app.id);
+        }
+        settings
+    }
+}
+
+fn no_companion(component: &Component, why: &CompanionError) -> Failure {
+    let Component { head, type_name, origin, .. } = component;
+    let what = format!("component {} has the type {type_name}, which needs {PROGRAM}", head.name);
+    Failure::new("OUTR-0012", Exit::Usage, what).at(origin).why(why).help(HOW_TO_INSTALL)
+}
