@@ -72,7 +72,7 @@ const PAGES: [(&str, &str, &str, Render); 8] = [
         "A [cache](../concepts/caching.md), [shards](../concepts/shards.md) and [sites](../concepts/sites.md) are layers on a store. \
          The table holds with and without [encryption](../concepts/state.md#encryption). Where it says no, the request or the \
          component is refused with the reason. Queries, counters and actors use the store behind a cache. \
-         The rows of a [pluggable store](../connect/pluggable.md) are for one with the features `ETAG`, `TRANSACTIONAL` and `TTL`.",
+         The rows of a [pluggable store](../connect/pluggable.md) are for one with the features `ETAG`, `TRANSACTIONAL` and `TTL`, and without [queries of its own](pluggable.md#state).",
         |binary| ask(binary, &["explain", "state-features"]),
     ),
     ("metrics.md", "Metrics", "What the metrics port serves at `/metrics`.", metrics),
