@@ -276,6 +276,17 @@ pub fn items(array: &Value) -> &[Value] {
     array.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// Empty unless `value` is an object.
+pub(crate) fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+/// A copy of `object` with only those of `fields` that it has.
+pub(crate) fn pick(object: &Value, fields: &[&str]) -> Value {
+    let picked = members(object).filter(|(name, _)| fields.contains(&name.as_str()));
+    picked.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
 /// An entry of `ownerReferences`. Kubernetes deletes an object when all its owners are gone.
 pub(crate) fn owner_reference(owner: &Value) -> Value {
     json!({

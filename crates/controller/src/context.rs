@@ -1,6 +1,9 @@
 //! The settings, and what all parts of a running controller share.
 
-use crate::{api::Api, certificate::Credentials, metrics::Metrics, namespaces::Namespaces};
+use crate::{
+    api::Api, certificate::Credentials, metrics::Metrics, namespaces::Namespaces,
+    services::WORKLOADS, watch::Watched,
+};
 use outrigger_kernel::World;
 use outrigger_kubernetes::connection::Connection;
 use std::sync::Arc;
@@ -49,6 +52,8 @@ pub(crate) struct Context {
     /// Whether this replica holds the Lease.
     pub(crate) leader: watch::Receiver<bool>,
     pub(crate) namespaces: Namespaces,
+    /// A watch for each kind of [`WORKLOADS`].
+    pub(crate) workloads: [Watched; WORKLOADS.len()],
     /// Cancelled when responses that never end by themselves have to end.
     pub(crate) stopping: CancellationToken,
     pub(crate) metrics: Metrics,

@@ -124,24 +124,21 @@ fn version(kind: Kind, version: &str) -> Value {
 }
 
 fn columns(kind: Kind) -> Vec<Value> {
-    const READY: (&str, &str) = ("Ready", r#".status.conditions[?(@.type=="Ready")].status"#);
-    const LOADED: (&str, &str) = ("Loaded", ".status.loaded");
-    const ERROR: (&str, &str) = ("Error", ".status.error");
-    let columns: &[_] = match kind.name {
-        "Component" => &[("Type", ".spec.type"), READY, LOADED, ERROR],
-        "Subscription" => {
-            &[("Pubsub", ".spec.pubsubname"), ("Topic", ".spec.topic"), READY, LOADED, ERROR]
+    let text = |name: &str, path: &str| json!({ "name": name, "type": "string", "jsonPath": path });
+    let ready = text("Ready", r#".status.conditions[?(@.type=="Ready")].status"#);
+    let loaded = text("Loaded", ".status.loaded");
+    let mut columns = match kind {
+        COMPONENT => vec![text("Type", ".spec.type"), ready, loaded],
+        SUBSCRIPTION => {
+            vec![text("Pubsub", ".spec.pubsubname"), text("Topic", ".spec.topic"), ready, loaded]
         }
-        "RoutePolicy" | "Composition" => &[READY, ERROR],
-        _ => &[READY, LOADED, ERROR],
+        POLICY | COMPOSITION => vec![ready],
+        _ => vec![ready, loaded],
     };
+    columns.push(text("Error", ".status.error"));
     columns
-        .iter()
-        .map(|(name, path)| json!({ "name": name, "type": "string", "jsonPath": path }))
-        .chain([
-            json!({ "name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp" }),
-        ])
-        .collect()
+        .push(json!({ "name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp" }));
+    columns
 }
 
 #[cfg(test)]

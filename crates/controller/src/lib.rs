@@ -9,7 +9,7 @@
 //! | file | what |
 //! |---|---|
 //! | `run.rs` | start and shutdown |
-//! | `api.rs`, `watch.rs` | the API server, with all objects as JSON |
+//! | `api.rs`, `watch.rs`, `trimmed.rs` | the API server, with all objects as JSON |
 //! | `installation.rs` | what must exist before a replica can serve: `certificate.rs`, `definitions.rs` |
 //! | `server.rs`, `routes.rs` | the two ports; the webhooks are in `admission.rs`, `injection.rs` and `conversion.rs` |
 //! | `services.rs` | the Service `ID-dapr` of each app |
@@ -37,6 +37,7 @@ mod run;
 mod server;
 mod services;
 mod status;
+mod trimmed;
 mod watch;
 
 pub use api::{Api, ApiError, Kind};

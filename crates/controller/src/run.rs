@@ -11,7 +11,7 @@ use crate::{
     resources::{self, Check},
     routes::{Probes, Routes},
     server::{self, Server},
-    services,
+    services, trimmed,
 };
 use futures_util::future::join;
 use outrigger_kernel::{BoxFuture, Deadline, within};
@@ -60,6 +60,7 @@ pub fn run(
         let (leadership, leader) = watch::channel(false);
         let context = Arc::new(Context {
             world: Arc::clone(&api.world),
+            workloads: services::WORKLOADS.map(|kind| trimmed::watch(&api, kind)),
             api,
             settings,
             leader,

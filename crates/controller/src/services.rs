@@ -32,8 +32,7 @@ pub(crate) fn start(context: &Arc<Context>) {
 }
 
 async fn maintain(context: Arc<Context>) {
-    let trimmed = Selection { trim: Some(trim), ..Selection::default() };
-    let mut workloads = WORKLOADS.map(|kind| context.api.watch(kind, trimmed.clone()));
+    let mut workloads = context.workloads.clone();
     // Dapr's Services have this label too.
     let labelled =
         Selection { labels: Some(format!("{ENABLED_ANNOTATION}=true")), ..Selection::default() };
@@ -55,33 +54,23 @@ async fn maintain(context: Arc<Context>) {
     }
 }
 
-/// Reduces a workload to its identity and the annotations of its pods, or to null if it needs no Service.
-fn trim(workload: &mut Value) {
+/// The app id of a workload that needs a Service.
+fn served_id(workload: &Value) -> Option<&str> {
     let pod = &workload["spec"]["template"];
-    let mut trimmed = json!({
-        "apiVersion": workload["apiVersion"],
-        "kind": workload["kind"],
-        "metadata": {
-            "namespace": api::namespace(workload),
-            "name": api::name(workload),
-            "uid": workload["metadata"]["uid"],
-            "annotations": pod["metadata"]["annotations"],
-        },
-    });
     let has_own_sidecar =
         items(&pod["spec"]["volumes"]).iter().any(|volume| volume["name"] == RESOURCES_VOLUME);
     let is_deleted = !workload["metadata"]["deletionTimestamp"].is_null();
-    if has_own_sidecar || is_deleted || switch(&trimmed, ENABLED_ANNOTATION) != Some(true) {
-        trimmed = Value::Null;
+    if has_own_sidecar || is_deleted || switch(pod, ENABLED_ANNOTATION) != Some(true) {
+        return None;
     }
-    *workload = trimmed;
+    annotation(pod, APP_ID_LABEL)
 }
 
 async fn reconcile(context: &Context, workloads: &[Watched], services: &Watched) {
     // Several workloads may share an app id, as during a canary release.
     let mut owners = BTreeMap::<_, Vec<_>>::new();
     for workload in workloads.iter().flat_map(Watched::all) {
-        if let Some(id) = annotation(&workload, APP_ID_LABEL) {
+        if let Some(id) = served_id(&workload) {
             let key = (api::namespace(&workload).to_owned(), format!("{id}-dapr"));
             owners.entry(key).or_default().push(workload);
         }
@@ -144,9 +133,10 @@ fn updated(existing: &Value, wanted: &Value) -> Option<Value> {
 
 fn service(name: &str, owners: &[Arc<Value>]) -> Option<Value> {
     let workload = owners.first()?;
-    let id = annotation(workload, APP_ID_LABEL)?;
+    let id = served_id(workload)?;
+    let pod = &workload["spec"]["template"];
     let number = |key, default: u16| {
-        annotation(workload, key).and_then(|text| text.parse().ok()).unwrap_or(default)
+        annotation(pod, key).and_then(|text| text.parse().ok()).unwrap_or(default)
     };
     let grpc = number("dapr.io/grpc-port", GRPC_PORT);
     let direct = number("dapr.io/internal-grpc-port", DIRECT_PORT);
@@ -165,23 +155,23 @@ fn service(name: &str, owners: &[Arc<Value>]) -> Option<Value> {
             "namespace": api::namespace(workload),
             "name": name,
             "labels": { ENABLED_ANNOTATION: "true", MANAGED_BY_LABEL: MANAGER },
-            "annotations": service_annotations(workload, id, metrics),
+            "annotations": service_annotations(pod, id, metrics),
             "ownerReferences": Vec::from_iter(owners.iter().map(|owner| api::owner_reference(owner))),
         },
         "spec": { "clusterIP": "None", "selector": { APP_ID_LABEL: id }, "ports": ports },
     }))
 }
 
-fn service_annotations(workload: &Value, id: &str, metrics_port: u16) -> Value {
+fn service_annotations(pod: &Value, id: &str, metrics_port: u16) -> Value {
     let port = metrics_port.to_string();
-    let mut annotations: BTreeMap<_, _> = annotation(workload, "dapr.io/sidecar-svc-annotations")
+    let mut annotations: BTreeMap<_, _> = annotation(pod, "dapr.io/sidecar-svc-annotations")
         .unwrap_or_default()
         .split(',')
         .filter_map(|pair| pair.split_once('='))
         .map(|(key, value)| (key.trim(), value.trim()))
         .collect();
     annotations.insert(APP_ID_LABEL, id);
-    if switch(workload, "dapr.io/enable-metrics").unwrap_or(true) {
+    if switch(pod, "dapr.io/enable-metrics").unwrap_or(true) {
         annotations.extend([
             ("prometheus.io/probe", "true"),
             ("prometheus.io/scrape", "true"),
@@ -205,7 +195,8 @@ fn switch(object: &Value, key: &str) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Arc, Value, json, service, trim, updated};
+    use super::{Arc, Value, json, service, updated};
+    use crate::trimmed::trim;
 
     fn service_of(changes: &Value) -> Option<Value> {
         let mut pod = json!({ "metadata": { "annotations": { "dapr.io/enabled": "true", "dapr.io/app-id": "shop" } } });

@@ -21,8 +21,8 @@ use tokio::sync::watch;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// A watch is renewed after this time, which is also how long a dead connection goes unnoticed.
 const WATCH_SECONDS: u32 = 60;
-/// A page is in memory whole before its objects are trimmed.
-const PAGE_SIZE: u32 = 100;
+/// A page is in memory whole before its objects are trimmed, and a parsed pod takes some 100 KB.
+const PAGE_SIZE: u32 = 32;
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// Objects by namespace and name.
@@ -91,6 +91,35 @@ impl Watched {
 
     pub(crate) fn all(&self) -> Vec<Arc<Value>> {
         self.0.borrow().objects.values().cloned().collect()
+    }
+}
+
+/// Objects that others refer to, such as Secrets. Each has its own watch, so no other object of its kind reaches the controller.
+#[derive(Default)]
+pub(crate) struct Referred(BTreeMap<(Kind, String, String), Watched>);
+
+impl Referred {
+    /// The watch of one object. The first call starts it.
+    pub(crate) fn watch(&mut self, api: &Api, kind: Kind, namespace: &str, name: &str) -> &Watched {
+        self.0.entry((kind, namespace.to_owned(), name.to_owned())).or_insert_with(|| {
+            api.watch(
+                kind,
+                Selection { namespace: Some(namespace.to_owned()), ..Selection::named(name) },
+            )
+        })
+    }
+
+    /// Ends the other watches. `is_needed` gets the kind, namespace and name.
+    pub(crate) fn retain(&mut self, mut is_needed: impl FnMut(Kind, &str, &str) -> bool) {
+        self.0.retain(|(kind, namespace, name), _| is_needed(*kind, namespace, name));
+    }
+
+    pub(crate) fn watches(&self) -> Vec<(Kind, &Watched)> {
+        self.0.iter().map(|((kind, ..), watched)| (*kind, watched)).collect()
+    }
+
+    pub(crate) fn watches_mut(&mut self) -> impl Iterator<Item = &mut Watched> {
+        self.0.values_mut()
     }
 }
 

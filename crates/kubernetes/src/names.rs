@@ -45,3 +45,12 @@ pub const GRPC_PORT: u16 = 50001;
 pub const DIRECT_PORT: u16 = 50002;
 /// The metrics of a sidecar or the controller, by default.
 pub const METRICS_PORT: u16 = 9090;
+
+/// Whether an object or a key of a `ConfigMap` can have this name. Such a name is safe in a path and in a selector.
+#[must_use]
+pub fn is_name(name: &str) -> bool {
+    const BYTES_MAX: usize = 253;
+    (1..=BYTES_MAX).contains(&name.len())
+        && !name.starts_with('.')
+        && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+}

@@ -1,6 +1,7 @@
 //! [`Cluster`]: the objects that a plan is made from.
 
 pub(super) use crate::{
+    api::{members, pick},
     definitions::{COMPOSITION, ENDPOINT, POLICY},
     services::WORKLOADS,
 };
@@ -138,21 +139,9 @@ pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Empty unless `value` is an object.
-pub(super) fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    value.as_object().into_iter().flatten()
-}
-
-/// A copy of `object` with only those of `fields` that it has.
-pub(super) fn pick(object: &Value, fields: &[&str]) -> Value {
-    let picked = members(object).filter(|(name, _)| fields.contains(&name.as_str()));
-    picked.map(|(name, value)| (name.clone(), value.clone())).collect()
-}
-
-/// Whether an object or a key of a `ConfigMap` can have this name. Such a name is safe in a path and in a selector.
-pub(super) fn is_name(name: &str) -> bool {
-    const BYTES_MAX: usize = 253;
-    (1..=BYTES_MAX).contains(&name.len())
-        && !name.starts_with('.')
-        && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+/// Whether `object` was made for a Gateway.
+pub(crate) fn is_of_gateway(object: &Value) -> bool {
+    let metadata = &object["metadata"];
+    metadata["labels"][OWN_LABEL].is_string()
+        || items(&metadata["ownerReferences"]).iter().any(|it| it["kind"] == GATEWAY.name)
 }

@@ -8,12 +8,10 @@ use super::{
 };
 use crate::{
     api::{SERVICE, items},
-    gateways::cluster::{
-        BACKEND_TLS, COMPOSITION, ENDPOINT, GRPC_ROUTE, Key, is_name, names_kind, text,
-    },
+    gateways::cluster::{BACKEND_TLS, COMPOSITION, ENDPOINT, GRPC_ROUTE, Key, names_kind, text},
 };
 use outrigger_gateway::resolved::Service;
-use outrigger_kubernetes::names::ENABLED_ANNOTATION;
+use outrigger_kubernetes::names::{ENABLED_ANNOTATION, is_name};
 use serde_json::{Value, json};
 
 /// What follows an app's id in the name of the Service of its sidecars.

@@ -30,12 +30,13 @@ mod status;
 mod workload;
 
 use super::{
-    cluster::{CLASS, Cluster, GATEWAY, Key, is_name, members, text},
+    cluster::{CLASS, Cluster, GATEWAY, Key, members, text},
     compiler::Compiler,
     documents::Files,
 };
 use crate::{api::SECRET, resources::last_good, status::Condition};
 use bytes::Bytes;
+use outrigger_kubernetes::names::is_name;
 use outrigger_resources::spellings;
 use serde_json::{Value, json};
 use status::{Reason, Refusal, condition};

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     api::{DEPLOYMENT, Kind, SERVICE, owner_reference},
     gateways::{
-        cluster::{BUDGET, OWN_LABEL, is_name, members, text},
+        cluster::{BUDGET, OWN_LABEL, members, text},
         documents::{TLS_FOLDER, digest},
     },
     resources::last_good,
@@ -16,7 +16,7 @@ use outrigger_gateway::Network;
 use outrigger_kubernetes::{
     connection::Connection,
     feed::{FOLDER, GATEWAY_LABEL},
-    names::{APP_ID_LABEL, HEALTH_PORT, MANAGED_BY_LABEL, MANAGER, METRICS_PORT},
+    names::{APP_ID_LABEL, HEALTH_PORT, MANAGED_BY_LABEL, MANAGER, METRICS_PORT, is_name},
 };
 use outrigger_resources::spellings;
 use serde_json::{Value, json};

@@ -11,11 +11,11 @@ use super::{
     },
     compiler::Compiler,
     plan::{CONTROLLER, Change, Plan, Write, plan},
-    watches::trim,
 };
 use crate::{
     api::{DEPLOYMENT, Kind, NAMESPACE, SECRET, SERVICE, items},
     resources::last_good,
+    trimmed::trim,
 };
 use outrigger_calls::{OutboundClient, OutboundSettings};
 use outrigger_gateway::Table;
