@@ -2,7 +2,7 @@
 //!
 //! A field that is missing or has another type proves nothing.
 
-use crate::names::{APP_ID_LABEL, AUDIENCE, ENABLED_LABEL};
+use crate::names::{APP_ID_LABEL, AUDIENCE, ENABLED_LABEL, is_name};
 use serde_json::{Value, json};
 
 /// Where a `TokenReview` is posted.
@@ -17,7 +17,6 @@ pub const OPERATOR_AUDIENCE: &str = "outrigger-admin";
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 const POD_NAME: &str = "authentication.kubernetes.io/pod-name";
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
-const NAME_BYTES_MAX: usize = 253;
 
 /// Why a token does not give what was asked for.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -113,26 +112,23 @@ pub fn reviewed_pod(response: &Value) -> Result<ReviewedPod, Refusal> {
     pod_of(user).ok_or(Refusal::NoPod)
 }
 
-fn pod_of(user: &Value) -> Option<ReviewedPod> {
+/// The namespace of a [reviewed user](reviewed_user), if it is a service account.
+#[must_use]
+pub fn namespace_of(user: &Value) -> Option<&str> {
     let account = user["username"].as_str()?.strip_prefix(SERVICE_ACCOUNT_PREFIX)?;
     let (namespace, _) = account.split_once(':')?;
+    (is_name(namespace) && !namespace.contains('.')).then_some(namespace)
+}
+
+fn pod_of(user: &Value) -> Option<ReviewedPod> {
+    let namespace = namespace_of(user)?;
     let name = user["extra"][POD_NAME][0].as_str()?;
     let uid = user["extra"][POD_UID][0].as_str()?;
-    (is_namespace_name(namespace) && is_name(name)).then(|| ReviewedPod {
+    is_name(name).then(|| ReviewedPod {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
         uid: uid.to_owned(),
     })
-}
-
-fn is_name(name: &str) -> bool {
-    name.len() <= NAME_BYTES_MAX
-        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
-}
-
-fn is_namespace_name(name: &str) -> bool {
-    is_name(name) && !name.contains('.')
 }
 
 /// The `SubjectAccessReview` that asks whether a [reviewed user](reviewed_user) may use the admin routes of the sidecars in `namespace`.

@@ -12,6 +12,7 @@ use crate::{
     check::{VARIABLE_NOT_SET, list_as_problem},
     feed::{self, Staged},
     ports::WhenTaken,
+    reload::handover::ping,
     settings::app::AppSettings,
     store_readiness, telemetry,
 };
@@ -124,6 +125,9 @@ impl Sidecar {
         });
         host.metadata.introduce(settings.profile.clone());
         node.engines.home.introduce(&host);
+        if node.settings.has_private_backlog {
+            crate::pod_identity::protect_backlog(&host)?;
+        }
         // Without the store, components that need it report the error.
         if let Ok(space) = node.engines.space(Backend::Engine) {
             BLOCKS.iter().for_each(|block| block.open(&host, &space));
@@ -157,6 +161,7 @@ impl Sidecar {
         sidecar.refresh(node, built, configuration, &loaded).await;
         sidecar.apply_profile();
         sidecar.follow_store(node);
+        Box::pin(create_tables(&sidecar.host)).await;
         sidecar.serve(listeners);
         sidecar.follow_profile();
         sidecar.host.health.set_outbound_ready(true);
@@ -619,6 +624,19 @@ fn register(
         Some(channel) => directory.register(&settings.id, &settings.namespace, Arc::clone(channel)),
         None => directory.register_without_port(&settings.id, &settings.namespace),
     }
+}
+
+/// Waits for the first ping of each PostgreSQL state store, which creates the tables that the app may query with SQL.
+/// A server that is down does not prevent the start.
+async fn create_tables(host: &Host) {
+    let components = host.components.load_full();
+    let mut pings = Vec::new();
+    for component in &components.registered {
+        if component.type_name.to_ascii_lowercase().starts_with("state.postgres") {
+            pings.push(ping(&*host.world, components.probes.get(&component.name)));
+        }
+    }
+    join_all(pings).await;
 }
 
 /// Reads and builds the resources that an app starts with.

@@ -12,7 +12,7 @@ use outrigger_calls::Directory;
 use outrigger_kernel::{AppName, BoxFuture, Deadline, within};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_resources::Configuration;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 /// Shorter than the 3 s after which KEDA gives up.
 const TIMEOUT: Duration = Duration::from_millis(2_500);
@@ -40,6 +40,28 @@ pub enum Ranges {
 pub struct FindRanges(pub for<'a> fn(&'a Host, AppName<'a>) -> FoundRanges<'a>);
 
 type FoundRanges<'a> = BoxFuture<'a, Result<Ranges, StoreFault>>;
+
+/// Another system that knows to which namespace a token belongs. A host that has an `Arc<dyn NamespaceReview>` as a part reports
+/// the backlog of another namespace only for a token of that namespace.
+pub trait NamespaceReview: Send + Sync {
+    /// Whether `token` belongs to `namespace`. It fails if the system cannot be asked.
+    fn belongs_to<'a>(
+        &'a self,
+        token: &'a str,
+        namespace: &'a str,
+    ) -> BoxFuture<'a, io::Result<bool>>;
+}
+
+/// Whether a client with this bearer token may read the backlog of the app with this storage name.
+pub(crate) async fn may_read(host: &Host, app: &str, token: Option<&str>) -> io::Result<bool> {
+    let Some(review) = host.part::<Arc<dyn NamespaceReview>>().get() else { return Ok(true) };
+    let app = AppName::from_storage_name(app);
+    if app.is_in(&host.namespace) {
+        return Ok(true);
+    }
+    let Some(token) = token else { return Ok(false) };
+    review.belongs_to(token, app.namespace()).await
+}
 
 /// What an autoscaler is told about the app with this storage name: its backlog by kind and in all, and whether it is busy.
 pub(crate) async fn signal(

@@ -12,6 +12,9 @@ existingSecret: ""
 # Whether the generated Secret has an admin token. Without one, every app can pause, skip, discard, change flags and so on.
 adminToken: true
 
+# Whether an autoscaler needs a token of the namespace whose backlog it reads. It needs the controller.
+privateBacklog: false
+
 # The volume of each node. An empty class is the default one.
 storage:
   size: 10Gi

@@ -46,3 +46,37 @@ fn a_node_reports_the_backlog_of_stopped_pods_and_other_pods_do_not() -> Result<
     assert_eq!(scale(node, "live/shop")?.status, 503);
     Ok(())
 }
+
+#[test]
+fn a_private_backlog_needs_a_token_of_its_namespace() -> Result<()> {
+    let store = Store::with(1, |_, start| {
+        start.environment("OUTRIGGER__CLUSTER__PRIVATE_BACKLOG", "true")
+    })?;
+    let node = &store.nodes[0];
+    store.command("namespace create live")?;
+    let with_token = |app: &str, token: &str| {
+        let bearer = format!("Bearer {token}");
+        http::send(
+            node.ports.metrics,
+            "GET",
+            &format!("/scale/{app}"),
+            &[("authorization", &bearer)],
+            b"",
+        )
+    };
+    assert_eq!(scale(node, "live/shop")?.status, 403);
+    assert_eq!(scale(node, &format!("{SYSTEM}/shop"))?.status, 200);
+    for (app, token, status) in [
+        ("live/shop", "api:live:keda", 200),
+        ("shop.live", "api:live:keda", 200),
+        ("shop", "api:default:keda", 200),
+        ("live/shop", "api:trial:keda", 403),
+        ("live/shop", "vault:live:keda", 403),
+        ("default/live/shop", "api:default:keda", 403),
+    ] {
+        assert_eq!(with_token(app, token)?.status, status, "{app} with {token}");
+    }
+    store.api.set_down(true);
+    assert_eq!(with_token("live/shop", "api:live:keda")?.status, 503);
+    Ok(())
+}

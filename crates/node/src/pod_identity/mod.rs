@@ -37,7 +37,7 @@ use outrigger_command::{
 };
 use outrigger_engine_raft::tls::enrolment::Signer;
 use outrigger_kernel::{BoxFuture, World};
-use outrigger_server::{Host, http::OperatorReview};
+use outrigger_server::{Host, backlog::NamespaceReview, http::OperatorReview};
 use std::{io, sync::Arc};
 
 /// The public value by which pods recognise the nodes that have `secret`, or the `previous` one.
@@ -80,6 +80,17 @@ impl Home {
             host.part::<Arc<dyn OperatorReview>>().get_or_init(|| pod.clone());
         }
     }
+}
+
+/// Makes `host` ask autoscalers for the token of a service account.
+pub(crate) fn protect_backlog(host: &Host) -> Result<(), Failure> {
+    let reviews = reviews::Reviews::new(&host.world).map_err(|error| {
+        Failure::new("OUTR-0001", Exit::Usage, "--private-backlog needs the Kubernetes API")
+            .why(error)
+            .help("give the pod a service account that may review tokens")
+    })?;
+    host.part::<Arc<dyn NamespaceReview>>().get_or_init(|| Arc::new(reviews));
+    Ok(())
 }
 
 fn failed(why: messages::Denial) -> Failure {

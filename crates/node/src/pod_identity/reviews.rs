@@ -3,11 +3,12 @@
 use super::messages::Denial;
 #[cfg(feature = "kubernetes")]
 use outrigger_connectors::kubernetes::ApiServer;
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_kubernetes::{
     names::DAPR_INJECTOR,
     review::{self, ACCESS_REVIEWS, OPERATOR_AUDIENCE, Refusal, ReviewedPod, TOKEN_REVIEWS},
 };
+use outrigger_server::backlog::NamespaceReview;
 use serde_json::Value;
 use std::{io, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
@@ -15,6 +16,7 @@ use tokio::sync::Semaphore;
 /// The limits of concurrent reviews. They are separate, since any app can send its sidecar tokens to review.
 const POD_REVIEWS_MAX: usize = 32;
 const OPERATOR_REVIEWS_MAX: usize = 4;
+const AUTOSCALER_REVIEWS_MAX: usize = 8;
 /// Includes the wait for a turn.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(8);
 const WEBHOOKS: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
@@ -23,6 +25,7 @@ pub(super) struct Reviews {
     api: ApiServer,
     pods: Semaphore,
     operators: Semaphore,
+    autoscalers: Semaphore,
     world: Arc<dyn World>,
 }
 
@@ -32,6 +35,7 @@ impl Reviews {
             api: ApiServer::find(world)?,
             pods: Semaphore::new(POD_REVIEWS_MAX),
             operators: Semaphore::new(OPERATOR_REVIEWS_MAX),
+            autoscalers: Semaphore::new(AUTOSCALER_REVIEWS_MAX),
             world: Arc::clone(world),
         })
     }
@@ -94,6 +98,22 @@ impl Reviews {
 
     async fn create(&self, path: &str, object: Value) -> Result<Value, Denial> {
         Box::pin(self.api.create(path, &object)).await.map_err(api_failed)
+    }
+}
+
+impl NamespaceReview for Reviews {
+    fn belongs_to<'a>(
+        &'a self,
+        token: &'a str,
+        namespace: &'a str,
+    ) -> BoxFuture<'a, io::Result<bool>> {
+        Box::pin(async move {
+            let reviewing = self.create(TOKEN_REVIEWS, review::token_review_for(token, &[]));
+            let response =
+                self.in_turn(&self.autoscalers, reviewing).await.map_err(io::Error::other)?;
+            Ok(review::reviewed_user(&response).ok().and_then(review::namespace_of)
+                == Some(namespace))
+        })
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{
     problems::Apps,
 };
 use futures_util::future::join_all;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use outrigger_calls::{Body, body};
 use outrigger_kernel::{AppName, BoxFuture, DEFAULT_NAMESPACE, Deadline, within};
@@ -52,7 +52,10 @@ async fn answer(host: Arc<Host>, request: Request<Incoming>) -> Response<Body> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     let app = path.strip_prefix("/scale/").map(|app| app.trim_end_matches('/'));
     let (status, media_type, text) = match app.filter(|app| !app.is_empty()) {
-        Some(app) if is_read => scale(&host, &percent_decode_str(app).decode_utf8_lossy()).await,
+        Some(app) if is_read => {
+            let token = bearer_token(request.headers());
+            scale(&host, &percent_decode_str(app).decode_utf8_lossy(), token).await
+        }
         None if is_read && matches!(path, "/" | "/metrics") => {
             (StatusCode::OK, TEXT_TYPE, metrics(&host).await)
         }
@@ -77,9 +80,28 @@ async fn metrics(host: &Arc<Host>) -> String {
 }
 
 /// The backlog of `app`, which is `id`, `namespace/id` or `id.namespace`.
-async fn scale(host: &Arc<Host>, app: &str) -> (StatusCode, &'static str, String) {
-    match backlog::signal(host, &AppName::parse(app, DEFAULT_NAMESPACE).storage_name()).await {
+async fn scale(
+    host: &Arc<Host>,
+    app: &str,
+    token: Option<&str>,
+) -> (StatusCode, &'static str, String) {
+    let app = AppName::parse(app, DEFAULT_NAMESPACE).storage_name();
+    match backlog::may_read(host, &app, token).await {
+        Ok(true) => {}
+        Ok(false) => {
+            let text =
+                "this backlog needs the bearer token of a service account in its namespace\n";
+            return (StatusCode::FORBIDDEN, TEXT_TYPE, text.to_owned());
+        }
+        Err(error) => return (StatusCode::SERVICE_UNAVAILABLE, TEXT_TYPE, format!("{error}\n")),
+    }
+    match backlog::signal(host, &app).await {
         Ok(signal) => (StatusCode::OK, names::JSON, serde_json::json!(signal).to_string()),
         Err(fault) => (StatusCode::SERVICE_UNAVAILABLE, TEXT_TYPE, format!("{fault}\n")),
     }
+}
+
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
 }
