@@ -122,6 +122,50 @@ fn an_upgrade_restarts_no_node_that_the_majority_needs() -> Result<()> {
 }
 
 #[test]
+fn a_restart_is_refused_while_the_store_cannot_spare_a_node() -> Result<()> {
+    const STORE: &str = "/apis/apps/v1/namespaces/default/statefulsets/core";
+    let cluster = Kubernetes::start()?;
+    helm(
+        &cluster,
+        "default",
+        &format!("install core {CHART} --set=controller.enabled=true,image=first"),
+    )?;
+    let restart = |ready: u32, image: &str| {
+        let mut store = cluster.get(STORE)?;
+        store["status"] = json!({ "replicas": 3, "readyReplicas": ready });
+        cluster.replace(&format!("{STORE}/status"), &store)?;
+        let mut store = cluster.get(STORE)?;
+        let unique = store["metadata"]["resourceVersion"].clone();
+        let pod = &mut store["spec"]["template"];
+        pod["metadata"]["annotations"]["kubectl.kubernetes.io/restartedAt"] = unique;
+        pod["spec"]["containers"][0]["image"] = image.into();
+        cluster.replace(STORE, &store)
+    };
+    let refusal = wait::eventually("the policy", || restart(2, "first").err()).to_string();
+    ensure!(refusal.contains("only a bare majority"), "{refusal}");
+    for ready in [3, 1, 0] {
+        restart(ready, "first")?;
+    }
+    // As `kubectl rollout undo` after a bad image.
+    restart(2, "second")
+}
+
+#[test]
+fn nodes_delay_their_stop_only_while_a_rollback_to_the_released_chart_is_likely() -> Result<()> {
+    let cluster = Kubernetes::start()?;
+    helm(&cluster, "default", &format!("install core {RELEASED_CHART}"))?;
+    for (image, is_delayed) in
+        [("second", true), ("second", true), ("third", false), ("third", false)]
+    {
+        helm(&cluster, "default", &format!("upgrade core {CHART} --set=image={image}"))?;
+        let store = cluster.get("/apis/apps/v1/namespaces/default/statefulsets/core")?;
+        let node = &store["spec"]["template"]["spec"]["containers"][0];
+        assert_eq!(node["lifecycle"]["preStop"].is_object(), is_delayed, "{node}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_controller_that_is_down_stops_only_its_pods_and_only_until_it_is_uninstalled() -> Result<()> {
     let cluster = Kubernetes::start()?;
     create_namespace(&cluster, "plain", &json!({}))?;
@@ -206,6 +250,7 @@ fn values_that_would_lose_backups_or_expose_the_secret_are_refused() {
         ("backups.to=../tmp,backups.claim=disk", "/backups/to"),
         ("backups.to=s3://b/p,backups.every=daily", "/backups/every"),
         ("backup.to=s3://b/p", "'backup' not allowed"),
+        ("privateBacklog=true", "set controller.enabled=true"),
         ("secretReader.namespaces={shop}", "could read the cluster's secret"),
     ] {
         let refusal = template(values).unwrap_err().to_string();

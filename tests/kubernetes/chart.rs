@@ -125,7 +125,7 @@ fn wait_for_backup(release: &Release, folder: &str, value: &str) -> Result<()> {
 
 #[test]
 #[expect(clippy::print_stdout, reason = "the figures are for the reader, and no assertion")]
-fn a_released_installation_upgrades_under_load() -> Result<()> {
+fn a_released_installation_upgrades_and_rolls_back_under_load() -> Result<()> {
     let release = Release::install_released("upgrade", &[&orders_values()])?;
     let namespace = &release.namespace;
     let orders = orders_pod(&release)?;
@@ -134,7 +134,8 @@ fn a_released_installation_upgrades_under_load() -> Result<()> {
     // The upgrade replaces the chart's apps, so the load goes through a pod that keeps the released sidecar.
     let manifest = app("till", &[]).to_string();
     let script = format!("echo '{manifest}' | outrigger k8s inject - --image {RELEASED_IMAGE}");
-    namespace.apply(orders.exec("daprd", &["sh", "-c", &script])?)?;
+    let released_till = orders.exec("daprd", &["sh", "-c", &script])?;
+    namespace.apply(&released_till)?;
     let till = namespace.ready_pod("app=till")?;
     until("the first write", || save(&till, "receipt-1", "printed"))?;
 
@@ -163,5 +164,16 @@ fn a_released_installation_upgrades_under_load() -> Result<()> {
     namespace.apply(String::from_utf8(injected.stdout)?)?;
     namespace.rollout("deployment/till")?;
     assert_eq!(read(&namespace.ready_pod("app=till")?, "receipt-1")?, "printed");
-    Ok(())
+
+    // Sidecars go back first.
+    namespace.apply(released_till)?;
+    namespace.rollout("deployment/till")?;
+    let till = namespace.ready_pod("app=till")?;
+    until("the first write", || save(&till, "receipt-2", "printed"))?;
+    let load = Load::start(till.sidecar())?;
+    helm(&["rollback", RELEASE, "--namespace", &namespace.name])?;
+    namespace.rollout("statefulset/outrigger")?;
+    let report = load.finish()?;
+    println!("rollback to the release: {report}");
+    report.ensure_no_failure()
 }

@@ -6,7 +6,11 @@
 {{- if and (not $backups.to) (or $backups.claim $backups.secret $backups.recipients) }}
 {{- fail "backups.to is empty, so no backup would be taken; set it, or remove the other values of backups" }}
 {{- end }}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name -}}
+{{- if and .Values.privateBacklog (not $hasController) }}
+{{- fail "privateBacklog needs the rights that come with the controller; set controller.enabled=true or privateBacklog=false" }}
+{{- end }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- $stopDelay := include "outrigger.stopDelay" (dict "chart" . "installed" $installed) | int -}}
 metadata:
   labels:
     {{- merge (fromYaml $labels) (.Values.podLabels | default dict) | toYaml | nindent 4 }}
@@ -22,7 +26,7 @@ spec:
   {{- end }}
   automountServiceAccountToken: {{ not (empty $hasController) }}
   enableServiceLinks: false
-  terminationGracePeriodSeconds: 30
+  terminationGracePeriodSeconds: {{ add 30 $stopDelay }}
   securityContext:
     runAsUser: 65532
     runAsGroup: 65532
@@ -66,6 +70,9 @@ spec:
         - --metrics-listen-address=$(POD_IP)
         - --console-port=3580
         - --log-format=json
+        {{- if .Values.privateBacklog }}
+        - --private-backlog
+        {{- end }}
         {{- if $backups.to }}
         {{- include "outrigger.backupFlags" $backups | nindent 8 }}
         {{- end }}
@@ -92,6 +99,11 @@ spec:
         # Sidecars of an earlier release find a restarted node only through DNS. Two of these waits outlast a cache of 30 seconds.
         # minReadySeconds is not enough: evictions ignore it, and so do some versions of Kubernetes for Parallel pods.
         initialDelaySeconds: 15
+      {{- if $stopDelay }}
+      lifecycle:
+        preStop:
+          sleep: {seconds: {{ $stopDelay }}}
+      {{- end }}
       resources:
         {{- toYaml .Values.resources | nindent 8 }}
       securityContext:
@@ -108,4 +120,19 @@ spec:
     {{- with $backups.claim }}
     - {name: backups, persistentVolumeClaim: {claimName: {{ quote . }}}}
     {{- end }}
+{{- end }}
+
+{{/*
+The seconds that a node goes on serving after its pod is deleted, if any. Takes the `chart` and the `installed` StatefulSet.
+
+The pods of a chart without outrigger.dev/pod-checksum are ready before DNS has their new address. In a rollback to such a chart,
+only the pod that stops next can wait for DNS. So the nodes wait from the upgrade of such a release until their image changes again.
+*/}}
+{{- define "outrigger.stopDelay" -}}
+{{- with .installed }}
+  {{- $node := first .spec.template.spec.containers }}
+  {{- $isReadyEarly := not (dig "metadata" "annotations" "outrigger.dev/pod-checksum" "" .) }}
+  {{- $keepsImage := eq (quote $node.image) (include "outrigger.image" $.chart) }}
+  {{- if or $isReadyEarly (and $keepsImage (dig "lifecycle" "preStop" "sleep" "" $node)) }}30{{ end }}
+{{- end }}
 {{- end }}
