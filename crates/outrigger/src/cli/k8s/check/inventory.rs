@@ -18,6 +18,8 @@ pub(super) struct Inventory {
     /// With and without a sidecar.
     pub(super) workloads: Vec<Workload>,
     pub(super) documents: Vec<Document>,
+    /// The Components with their annotations, as the webhook gets them.
+    pub(super) components: Vec<Value>,
     /// The data of each `ConfigMap`.
     pub(super) config_maps: BTreeMap<String, Value>,
     /// Those of other namespaces.
@@ -60,6 +62,9 @@ impl Inventory {
             let documents =
                 if is_local { &mut self.documents } else { &mut self.foreign_documents };
             documents.push(Document::new(&object));
+            if is_local && object["kind"] == "Component" {
+                self.components.push(object);
+            }
         } else {
             let workload = Workload { label: label(&object["kind"], api::name(&object)), object };
             if is_local && !workload.has_finished() && !self.stands_for(&workload) {

@@ -73,8 +73,8 @@ fn assert_finds(objects: &[Value], expected: &[(Severity, &str, &str)]) {
 
 #[tokio::test]
 async fn an_unsupported_type_is_an_error_only_if_an_app_depends_on_it() {
-    let mut queue = component("queue", "pubsub.rabbitmq", &[("host", "amqp://queue")]);
-    let expected = |severity| [(severity, "component/queue", "pubsub.rabbitmq")];
+    let mut queue = component("queue", "pubsub.rocketmq", &[("nameServer", "queue")]);
+    let expected = |severity| [(severity, "component/queue", "pubsub.rocketmq")];
     assert_finds(&[app("cart", &[]), queue.clone()], &expected(Error));
     let mut plugged = app("cart", &[("inject-pluggable-components", "true")]);
     plugged["spec"]["template"]["spec"]["securityContext"] = json!({ "fsGroup": 1000 });
@@ -119,7 +119,7 @@ async fn secrets_are_looked_up_where_the_sidecar_would_get_them() {
                 "secretstores.local.file",
                 &[("secretsFile", "/only/in/the/pod.json")],
             ),
-            component("vault", "secretstores.azure.keyvault", &[]),
+            component("vault", "secretstores.gcp.secretmanager", &[]),
             with_password("a", "", "redis", "password"),
             with_password("b", "file", "any", "any"),
             with_password("c", "kubernetes", "absent", "password"),
@@ -130,7 +130,7 @@ async fn secrets_are_looked_up_where_the_sidecar_would_get_them() {
         &[
             (Error, "component/c", "no Secret absent"),
             (Error, "component/d", "no key pass"),
-            (Error, "component/e", "secretstores.azure.keyvault"),
+            (Error, "component/e", "secretstores.gcp.secretmanager"),
             (Error, "component/vault", "not supported"),
             (Error, "deployment/cart", "no Secret token"),
             (Warning, "component/f", "not checked"),
@@ -221,4 +221,14 @@ async fn calls_across_the_border_name_their_grant() {
             (Warning, "resiliency/patience", "grant depot --to shop --calls stock"),
         ],
     );
+}
+
+#[tokio::test]
+async fn a_pluggable_container_that_the_webhook_would_refuse_is_found_before_the_move() {
+    let cart = app("cart", &[("inject-pluggable-components", "true")]);
+    let mut own = component("own", "state.own", &[("depth", "1")]);
+    let container = json!({ "image": "own", "args": ["--verbose"] });
+    own["metadata"]["annotations"] =
+        json!({ "dapr.io/component-container": container.to_string() });
+    assert_finds(&[cart, own], &[(Error, "deployment/cart", "outrigger.dev/public-container")]);
 }

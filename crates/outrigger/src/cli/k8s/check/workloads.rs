@@ -61,7 +61,7 @@ fn of_app(inventory: &Inventory, app: &Workload) -> Vec<Finding> {
     let name = if has_name { api::name(&app.object) } else { "" };
     let warning =
         |message: String| Finding::new(Severity::Warning, codes::NO_EFFECT.id, &app.label, message);
-    let mut findings = match webhook::preview(app.pod(), name) {
+    let mut findings = match webhook::preview(app.pod(), name, &inventory.components) {
         Ok(warnings) => Vec::from_iter(warnings.into_iter().map(warning)),
         Err(failure) => vec![failure.into_issue(&Origin::file(Path::new(&app.label))).into()],
     };

@@ -71,10 +71,14 @@ impl Inject for Injector {
 }
 
 /// The webhook's warnings for a pod of `template` that is called `name`, or its reason to refuse the pod.
-pub(super) fn preview(template: &Value, name: &str) -> Result<Vec<String>, Failure> {
+pub(super) fn preview(
+    template: &Value,
+    name: &str,
+    components: &[Value],
+) -> Result<Vec<String>, Failure> {
     let metadata = json!({ "name": name, "annotations": template["metadata"]["annotations"] });
     let mut pod = json!({ "metadata": metadata, "spec": template["spec"] });
-    Injector::default().admit(&mut pod, &Connection::default(), &[])
+    Injector::default().admit(&mut pod, &Connection::default(), components)
 }
 
 impl Injector {
