@@ -46,6 +46,7 @@ fn a_gateway_serves_apps_and_services_and_follows_its_resources() -> Result<()> 
         "--port=80",
         &format!("--target-port={APP_PORT}"),
     ])?;
+    edge.wait(&format!("deployment/{NAME}"), Value::is_object)?;
     edge.rollout(&format!("deployment/{NAME}"))?;
     let gateway = edge.wait("gateway/main", |it| has(&it["status"], "Programmed", "Programmed"))?;
     let scene = Scene { web: edge.service(NAME, 80)?, edge, shop };

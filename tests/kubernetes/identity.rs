@@ -1,7 +1,8 @@
 //! What the token of a pod opens, and what it does not.
 
-use crate::harness::{Namespace, Pod, RELEASE, SYSTEM, app, until};
+use crate::harness::{Namespace, Pod, RELEASE, STORE_PODS, SYSTEM, app, until};
 use anyhow::{Context, Result, ensure};
+use outrigger_kubernetes::names::METRICS_PORT;
 use serde_json::json;
 
 const STATE: &str = "/v1.0/state/statestore";
@@ -46,6 +47,19 @@ fn equal_app_ids_in_two_namespaces_share_nothing_until_it_is_granted() -> Result
         Ok(())
     })?;
     has_no_secret(&live, &pods[0])
+}
+
+#[test]
+fn the_store_tells_a_backlog_only_to_its_namespace() -> Result<()> {
+    let own = Namespace::create("backlog")?;
+    let node = Namespace::existing(SYSTEM).ready_pod(STORE_PODS)?.port(METRICS_PORT);
+    let path = format!("/scale/{}/shop", own.name);
+    assert_eq!(node.get(&path)?.status, 403);
+    for (namespace, status) in [(&own, 200), (&Namespace::existing("default"), 403)] {
+        let bearer = format!("Bearer {}", token(namespace, "default")?);
+        assert_eq!(node.send("GET", &path, &[("authorization", &bearer)], b"")?.status, status);
+    }
+    Ok(())
 }
 
 fn has_no_secret(namespace: &Namespace, pod: &Pod) -> Result<()> {

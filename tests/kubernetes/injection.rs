@@ -1,7 +1,7 @@
 //! What an annotated pod gets from the controller, and how it starts and stops with its sidecar.
 
 use crate::{
-    harness::{APP_IMAGE, Namespace, app, stop_controller, until},
+    harness::{APP_IMAGE, Namespace, app, until},
     load::Load,
 };
 use anyhow::{Context, Result, ensure};
@@ -128,42 +128,6 @@ fn a_slow_handler_of_a_terminating_pod_runs_once() -> Result<()> {
         namespace.kubectl(&["delete", "pod", &pod.name])?;
     }
     Ok(())
-}
-
-#[test]
-fn calls_prefer_ready_pods() -> Result<()> {
-    let namespace = Namespace::create("ready")?;
-    let mut stock = app("stock", &[]);
-    stock["spec"]["replicas"] = 2.into();
-    let probe = json!({ "command": ["sh", "-c", "[ ! -s /tmp/unready ]"] });
-    stock["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] =
-        json!({ "exec": probe, "periodSeconds": 1, "timeoutSeconds": 10 });
-    namespace.apply(&stock)?;
-    let caller = namespace.start_app("shop", &[])?.sidecar();
-    namespace.rollout("deployment/stock")?;
-    let pods = namespace.pods("app=stock")?;
-    let until_called = |expected: [bool; 2]| {
-        until("the calls to move", || {
-            let call = |_| Ok(caller.get("/v1.0/invoke/stock/method/count")?.json());
-            let responses: Vec<Value> = (0..30).map(call).collect::<Result<_>>()?;
-            ensure!(responses.iter().all(|it| it["pod"].is_string()), "{responses:?}");
-            let called =
-                [0, 1].map(|index| responses.iter().any(|it| it["pod"] == pods[index].name));
-            ensure!(called == expected, "{called:?}");
-            Ok(())
-        })
-    };
-    for (pod, script, expected) in [
-        (&pods[0], "echo 1 > /tmp/unready", [false, true]),
-        (&pods[1], "echo 1 > /tmp/unready", [true, true]),
-        (&pods[0], ": > /tmp/unready", [true, false]),
-    ] {
-        pod.exec("app", &["sh", "-c", script])?;
-        until_called(expected)?;
-    }
-    let outage = stop_controller()?;
-    until_called([true, false])?;
-    outage.end()
 }
 
 #[test]

@@ -12,3 +12,4 @@ mod manual;
 mod moving;
 mod resources;
 mod store;
+mod trust;

@@ -27,21 +27,20 @@ fn install(prefix: &str, anti_affinity: &str) -> Result<Release> {
         format!("apps.shop.port={APP_PORT}"),
         "apps.shop.replicas=1".to_owned(),
     ];
-    let release = Release::install(prefix, &values.each_ref().map(String::as_str))?;
+    let namespace = Namespace::create(prefix)?;
     let state = component("statestore", "state.outrigger", &json!([]));
     let pubsub = component(
         "pubsub",
         "pubsub.outrigger",
         &json!([{ "name": "streams", "value": "accounts" }]),
     );
-    release.namespace.apply(json!({
+    namespace.apply(json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": { "name": "outrigger-resources" },
         "data": { "state.yaml": state.to_string(), "pubsub.yaml": pubsub.to_string() },
     }))?;
-    // A running pod would get the files only after a minute.
-    release.namespace.kubectl(&["rollout", "restart", SHOP])?;
+    let release = Release::install_in(namespace, &values.each_ref().map(String::as_str))?;
     release.namespace.rollout(SHOP)?;
     Ok(release)
 }
@@ -234,7 +233,8 @@ fn calls_and_external_components_go_on_while_the_store_is_down() -> Result<()> {
     ensure!(!late.is_ready());
 
     // A sidecar that restarts now is not ready, but passes its liveness probe.
-    bank.exec("daprd", &["kill", "1"])?;
+    // The end of the container may cut the command off.
+    drop(bank.exec("daprd", &["kill", "1"]));
     namespace.wait(&format!("pod/{}", bank.name), |pod| {
         let sidecar = &pod["status"]["initContainerStatuses"][0];
         sidecar["restartCount"] == 1 && sidecar["started"] == true

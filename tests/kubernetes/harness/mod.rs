@@ -1,7 +1,8 @@
 //! What the tests do to the cluster, through `kubectl`, `helm` and HTTP.
 //!
-//! The program runs in the network of `cargo xtask cluster`, one test at a time. The tests share one release with the
-//! controller, and leave it as they found it. `KEEP_NAMESPACES` keeps their namespaces for a look afterwards.
+//! The program runs in the network of `cargo xtask cluster`. The tests share one release with the controller, and leave it
+//! working. Each has the cluster to itself, except those that `xtask/src/test/kubernetes.rs` lists as concurrent.
+//! `KEEP_NAMESPACES` keeps their namespaces for a look afterwards.
 
 mod commands;
 mod namespace;

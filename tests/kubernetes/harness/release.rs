@@ -19,11 +19,7 @@ impl Release {
         Self { namespace: Namespace::existing(SYSTEM) }
     }
 
-    /// Installs the chart in a new namespace, and waits until the store is ready.
-    pub(crate) fn install(prefix: &str, values: &[&str]) -> Result<Self> {
-        Self::install_in(Namespace::create(prefix)?, values)
-    }
-
+    /// Installs the chart, and waits until the store is ready.
     pub(crate) fn install_in(namespace: Namespace, values: &[&str]) -> Result<Self> {
         let release = Self { namespace };
         release.deploy(&["install", "--set", SMALL_REQUESTS], CHART, IMAGE, values)?;

@@ -110,7 +110,7 @@ pub(crate) fn deploy(binary: &Path) -> Result<()> {
     let mut helm = command("helm")?;
     helm.args(["install", "outrigger"]).arg(shell::root()?.join("deploy/helm/outrigger"));
     helm.args(["--namespace=outrigger-system", "--create-namespace", "--wait"]);
-    shell::run(helm.arg(format!("--set=image=localhost/{IMAGE}")))
+    shell::run(helm.arg(format!("--set=privateBacklog=true,image=localhost/{IMAGE}")))
 }
 
 /// A command that runs in the cluster's network, as the cluster's administrator.

@@ -8,7 +8,7 @@ use crate::{
     checked::{self, TestProgram},
     cluster, shell,
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -16,6 +16,15 @@ use std::{
 
 /// The commit whose chart is in `tests/released/chart`.
 const RELEASE: &str = "1ef97646";
+/// Filters for the tests that stop nothing which others use, and report no figures.
+const CONCURRENT: [&str; 6] = [
+    "chart::a_scheduled_backup",
+    "chart::one_installation",
+    "identity::",
+    "injection::",
+    "manual::",
+    "moving::",
+];
 
 pub(super) fn run() -> Result<Tally> {
     if !cfg!(target_os = "linux") || !shell::is_root() {
@@ -35,9 +44,28 @@ fn deploy_and_test(program: &TestProgram, binary: &Path, released: &Path) -> Res
     cluster::load_image("outrigger:released", released)?;
     cluster::load_image("pod-app:test", &checked::program("pod-app")?)?;
     cluster::deploy(binary)?;
-    let mut command = program.with_options(cluster::command(&program.path)?);
-    // The tests stop parts of the cluster that all of them use.
-    tally::run(command.arg("--test-threads=1").env("OUTRIGGER_BIN", binary))
+    let run = |arguments: &[&str]| {
+        let mut command = program.with_options(cluster::command(&program.path)?);
+        tally::run(command.args(arguments).env("OUTRIGGER_BIN", binary))
+    };
+    let concurrent = [&["--test-threads=3"], &CONCURRENT[..]].concat();
+    let mut sum = shell::step("concurrent tests", || run(&concurrent))?;
+    // A process for each shows its figures, its time and a failure at once.
+    for name in exclusive_tests(program)? {
+        sum.add(shell::step(&name, || run(&["--nocapture", "--exact", &name]))?);
+    }
+    Ok(sum)
+}
+
+/// The names of the tests that need the cluster for themselves.
+fn exclusive_tests(program: &TestProgram) -> Result<Vec<String>> {
+    let skips = CONCURRENT.map(|filter| format!("--skip={filter}"));
+    let list = shell::output(program.command().arg("--list").args(skips))?;
+    let names = Vec::from_iter(
+        list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned),
+    );
+    ensure!(!names.is_empty(), "the program lists no test: {list}");
+    Ok(names)
 }
 
 /// The binary that `OUTRIGGER_OLD_BIN` names, or else the release, built from the repository's history.
