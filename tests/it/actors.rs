@@ -192,6 +192,17 @@ fn an_app_whose_first_list_of_types_is_cut_is_asked_again() -> Result<()> {
 }
 
 #[test]
+fn the_request_for_types_names_the_app() -> Result<()> {
+    let app = App::start(|it| match it.path.as_str() {
+        "/dapr/config" => Reply::json(&json!({"entities": [it.header("dapr-app-id")]})),
+        path => Reply::status(if path.starts_with("/actors/") { 200 } else { 404 }),
+    })?;
+    let node = Start::sidecar("shop").app_port(app.port).ready()?;
+    assert_eq!(node.post("/v1.0/actors/shop/7/method/m", &json!(1))?.status, 200);
+    Ok(())
+}
+
+#[test]
 fn an_actor_is_deactivated_after_a_save_that_cannot_be_read() -> Result<()> {
     let data = Folder::new("actors")?;
     let (shop, app) = host(Start::sidecar("shop"), data.path())?;

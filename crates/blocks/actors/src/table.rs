@@ -156,7 +156,7 @@ impl Actor {
         self.rare.get_or_insert_default()
     }
 
-    fn timer_count(&self) -> u32 {
+    pub(crate) fn timer_count(&self) -> u32 {
         self.rare.as_ref().map_or(0, |it| it.timers.len() as u32)
     }
 

@@ -5,7 +5,7 @@
 //! | `0x1200` | type, id, name | [`Job`]: a reminder |
 //! | `0x1201` | type, slot, time, id, name | nothing: that reminder is due then |
 //! | `0x1202` | type, id, name | [`LastCall`]: its last call has failed; expires |
-//! | `0x1203` | type, slot, id | [`Claim`] |
+//! | `0x1203` | type, slot, id | [`Claim`], or the marker of `timers.rs` |
 //! | `0x1204` | instance, type, id | nothing: that instance of an app may have the actor in memory |
 //! | `0x1205` | instance | [`Seen`] |
 //! | `0x1206` | app, type | nothing: the app has hosted the type |

@@ -10,8 +10,10 @@
 use crate::{
     hosting::Hosting,
     locked,
+    ports::Timer,
     table::{ActorType, Shared},
     tables::{CLAIMS, Claim},
+    timers::MARKER_ID,
     turn::Wait,
     write::Ownership,
 };
@@ -47,9 +49,16 @@ pub(crate) struct Tenure {
     inherited: BTreeMap<String, (Claim, CancellationToken)>,
     /// The claims of its own turns. Commits hold it for reading, so that none is caught between the slot and a claim.
     claims: RwLock<Claims>,
+    /// The timers that wait for the app to restart, with the ids of their actors.
+    pub(crate) paused_timers: Mutex<Vec<(Arc<str>, Timer)>>,
 }
 
 impl Tenure {
+    /// Whether it has closed because the app is gone, rather than for a move or a failed health check.
+    pub(crate) fn awaits_restart(&self) -> bool {
+        self.hosting.stop.is_cancelled() && self.hosting.app.is_healthy()
+    }
+
     /// The claim that another host still has on an actor.
     pub(crate) fn inherited(&self, id: &str) -> Option<&(Claim, CancellationToken)> {
         self.inherited.get(id).filter(|(_, ended)| !ended.is_cancelled())
@@ -99,9 +108,19 @@ impl ActorType {
                 .rows()
                 .await
         };
-        let reading =
-            slot.draining.run_until_cancelled(until_done(self.world(), &self.stored, read));
-        let Some(Some(mut rows)) = leave.run_until_cancelled(reading).await else { return };
+        let reading = slot.draining.run_until_cancelled(Box::pin(async {
+            let mut rows = until_done(self.world(), &self.stored, read).await;
+            let marker =
+                rows.iter().position(|row| row.key.2 == MARKER_ID).map(|at| rows.remove(at));
+            if let Some(marker) = &marker {
+                self.delete_claim(&marker.stored_key, marker.revision).await;
+            }
+            (rows, marker.is_some_and(|it| it.value.member == self.shared.member))
+        }));
+        let Some(Some((mut rows, has_own_marker))) = leave.run_until_cancelled(reading).await
+        else {
+            return;
+        };
         // The turns of this process still hold their actors' locks.
         rows.retain(|row| {
             row.value.member != self.shared.member && !Bug::IgnoreActorClaims.is_planted()
@@ -117,7 +136,12 @@ impl ActorType {
             closed,
             inherited,
             claims: RwLock::default(),
+            paused_timers: Mutex::default(),
         });
+        if has_own_marker {
+            // Before requests find the tenure, so that none removes a timer that is yet to resume.
+            self.resume_timers(&tenure);
+        }
         self.partition(slot.number).tenure = Some(Arc::clone(&tenure));
 
         let retired = CancellationToken::new();
@@ -133,10 +157,9 @@ impl ActorType {
         };
         leave.run_until_cancelled(slot.draining.run_until_cancelled(Box::pin(serving))).await;
         drop(closes);
-        if within(self.world(), Deadline::after(self.world(), HANDOVER_WAIT), retired.cancelled())
-            .await
-            .is_err()
-        {
+        let due = Deadline::after(self.world(), HANDOVER_WAIT);
+        within(self.world(), due, Box::pin(self.leave_marker(&tenure))).await.unwrap_or_default();
+        if within(self.world(), due, retired.cancelled()).await.is_err() {
             Box::pin(self.claim_turns(&tenure)).await;
         }
     }

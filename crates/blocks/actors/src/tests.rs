@@ -460,3 +460,44 @@ async fn a_reminder_that_fails_does_not_make_up_for_times() {
     // The first time, its retry, one call for the times until then, and the last time.
     assert_eq!(shop.seen(), "fail fail fail fail");
 }
+
+/// Sets a named and an unnamed timer, and stops the app before they are due.
+async fn stopped_with_timers() -> Arc<Shop> {
+    let shop = Shop::new(None);
+    let stay = shop.host(TypeSettings::default());
+    for name in ["7_Timer_a1", "tick"] {
+        let timer = Timer { name: name.to_owned(), job: Some(shop.job(None)), ..Timer::default() };
+        shop.actors.set_timer(CART, timer).await.unwrap();
+    }
+    stay.cancel();
+    shop
+}
+
+#[tokio::test(start_paused = true)]
+async fn named_timers_outlast_a_restart_of_the_app_unless_it_takes_long() {
+    for (down_for, fired) in [(2, "tick"), (60, "tick"), (400, "")] {
+        let shop = stopped_with_timers().await;
+        shop.pass(down_for).await;
+        assert_eq!(shop.seen(), "");
+        shop.actors.forget_app();
+        shop.host(TypeSettings::default());
+        shop.pass(30).await;
+        assert_eq!(shop.seen(), fired, "down for {down_for} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timer_that_was_removed_at_another_host_does_not_return_after_a_restart() {
+    let shop = stopped_with_timers().await;
+    shop.pass(2).await;
+    let other = Shop::new(Some(&shop.actors.shared.space));
+    let stay = other.host(TypeSettings::default());
+    let removal = Timer { name: "tick".to_owned(), ..Timer::default() };
+    other.actors.set_timer(CART, removal).await.unwrap();
+    stay.cancel();
+    shop.pass(2).await;
+    shop.host(TypeSettings::default());
+    shop.pass(30).await;
+    shop.ask("0").await.unwrap();
+    assert_eq!(shop.seen(), "0");
+}

@@ -1,31 +1,63 @@
 //! Timers: tasks of the actor's host. They end when the actor moves, or is deactivated for being idle.
+//!
+//! A host gives up its slots while its app restarts. Its timers may go on afterwards only if no other host has owned the slot in
+//! between, since a timer may have been removed there. So it leaves a *marker* in the slot, which the next owner deletes before it
+//! serves. The marker is an expired claim on no actor, because hosts of earlier releases delete those too.
 
 use crate::{
+    locked,
     ports::{ActorError, Cause, Request, Timer},
     reminders::after_call,
     table::ActorType,
+    tables::{CLAIMS, Claim},
     tenure::Tenure,
     turn::Wait,
 };
-use outrigger_jobs::CallFailure;
+use outrigger_jobs::{CallFailure, Job};
 use outrigger_kernel::{Wall, sandbox::sleep_until_due};
-use std::sync::Arc;
+use outrigger_keyspace::Tx;
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
 
 /// The most timers of one actor.
 const TIMERS_MAX: usize = 1_000;
+/// How long an app may be down without losing its timers.
+const RESTART_MAX: Duration = Duration::from_secs(300);
+/// The actor id in the key of a marker. No actor has a slash in its id.
+pub(crate) const MARKER_ID: &str = "/timers";
+
+/// Whether an SDK has made up the name of this timer. The actor's activation hook would set such a timer a second time.
+pub(crate) fn is_unnamed(id: &str, name: &str) -> bool {
+    name.strip_prefix(id).is_some_and(|rest| rest.starts_with("_Timer_"))
+}
 
 impl ActorType {
     /// Starts, replaces or removes a timer. It takes no turn, since actors do that during one.
     pub(crate) fn set_timer(self: &Arc<Self>, id: &str, timer: &Timer) -> Result<(), ActorError> {
         let visit = self.visit(id);
         let tenure = self.tenure(visit.slot).ok_or_else(ActorError::moved)?;
-        if timer.job.is_none() {
-            visit.with(|actor| actor.rare().timers.remove(&timer.name));
-            return Ok(());
+        if timer.job.is_some() {
+            return self.start_timer(tenure, id, timer.clone());
         }
-        let (number, stop, now) =
-            (self.world().random(), tenure.closed.child_token(), self.world().mono());
+        visit.with(|actor| actor.rare().timers.remove(&timer.name));
+        // The tenure may have closed just now.
+        locked(&tenure.paused_timers).retain(|(of, it)| &**of != id || it.name != timer.name);
+        Ok(())
+    }
+
+    fn start_timer(
+        self: &Arc<Self>,
+        tenure: Arc<Tenure>,
+        id: &str,
+        mut timer: Timer,
+    ) -> Result<(), ActorError> {
+        let visit = self.visit(id);
+        let number = self.world().random();
+        let stop = tenure.closed.child_token();
+        let now = self.world().mono();
         visit.with(|actor| {
             if actor.rare().timers.len() >= TIMERS_MAX
                 && !actor.rare().timers.contains_key(&timer.name)
@@ -38,48 +70,57 @@ impl ActorType {
             actor.used_at = now;
             Ok(())
         })?;
-        let (this, id, mut timer) = (Arc::clone(self), Arc::clone(&visit.id), timer.clone());
+        let this = Arc::clone(self);
+        let id = Arc::clone(&visit.id);
         self.shared.spawn("actor timer", async move {
             while let Some(due) = timer.job.as_ref().map(|job| Wall(job.next_ms)) {
                 let wait = due.since(this.world().wall());
-                if stop
-                    .run_until_cancelled(sleep_until_due(this.world(), wait, wait))
-                    .await
-                    .is_none()
-                {
+                stop.run_until_cancelled(sleep_until_due(this.world(), wait, wait)).await;
+                if stop.is_cancelled() {
                     break;
                 } else if due <= this.world().wall() {
                     timer.job = Box::pin(this.fire_timer(&id, &timer, (&tenure, &stop))).await;
                 }
             }
             this.visit(&id).with(|actor| {
-                if actor.rare().timers.get(&timer.name).is_some_and(|(known, _)| *known == number) {
-                    actor.rare().timers.remove(&timer.name);
+                let timers = &mut actor.rare().timers;
+                if timers.get(&timer.name).is_none_or(|(known, _)| *known != number) {
+                    return;
+                }
+                timers.remove(&timer.name);
+                if timer.job.is_some() && tenure.awaits_restart() && !is_unnamed(&id, &timer.name) {
+                    locked(&tenure.paused_timers).push((Arc::clone(&id), timer));
                 }
             });
         });
         Ok(())
     }
 
-    /// Fires a timer that is due, and returns its next times.
+    /// Fires a timer that is due, and returns its next times. It stays due if `stop` keeps it from reaching the app.
     async fn fire_timer(
         self: &Arc<Self>,
         id: &str,
         timer: &Timer,
         (tenure, stop): (&Arc<Tenure>, &CancellationToken),
-    ) -> Option<outrigger_jobs::Job> {
+    ) -> Option<Job> {
+        let job = timer.job.clone()?;
         let entering = self.visit(id).enter(
             Arc::clone(tenure),
             (format!("the timer {}", timer.name), ""),
             Wait::WhileOwned,
         );
-        let (turn, started) =
-            (stop.run_until_cancelled(entering).await?.ok()?, self.world().wall());
-        let job =
-            timer.job.clone().filter(|job| !stop.is_cancelled() && !job.has_expired(started.0))?;
+        let turn = match stop.run_until_cancelled(entering).await {
+            Some(Ok(turn)) if !stop.is_cancelled() => turn,
+            _ => return Some(job),
+        };
+        let started = self.world().wall();
+        if job.has_expired(started.0) {
+            return None;
+        }
         let result = match turn.run(Request::Timer(timer)).await {
             Ok(reply) if reply.cancels => return None,
             Ok(_) => Ok(()),
+            Err(error) if error.cause() == Cause::Moved && stop.is_cancelled() => return Some(job),
             Err(error) => {
                 let failures =
                     job.last.as_ref().map_or(0, |last| last.failed_in_a_row).saturating_add(1);
@@ -90,5 +131,41 @@ impl ActorType {
             }
         };
         after_call(job, &result, (started, self.world().wall()))
+    }
+
+    /// Leaves the marker in the slot of a closed tenure, if it has timers that may go on.
+    pub(crate) async fn leave_marker(&self, tenure: &Tenure) {
+        let slot = tenure.slot.number;
+        // In this order, since the tasks of timers are still moving them from their actors to the tenure.
+        let running = self.select(slot, |_, actor| (actor.timer_count() > 0).then_some(()));
+        let has_timers = !running.is_empty() || !locked(&tenure.paused_timers).is_empty();
+        if !has_timers || !tenure.awaits_restart() {
+            return;
+        }
+        let key = &(self.stored.clone(), slot, MARKER_ID.to_owned());
+        let marker =
+            &Claim { member: self.shared.member.clone(), until_ms: Some(0), ..Claim::default() };
+        let expires_at = self.shared.space.now().plus(RESTART_MAX);
+        let body = |tx: Tx| async move {
+            tx.put(&CLAIMS, key, marker, Some(expires_at));
+            tx.making_room();
+            Ok(())
+        };
+        if let Err(error) = tenure.transact((&self.shared, MARKER_ID), body).await {
+            tracing::warn!(actor_type = self.name, %error, "timers of actors end with the app's restart");
+        }
+    }
+
+    /// Lets the timers of the previous tenure of the slot go on under `tenure`, which has found this host's marker.
+    pub(crate) fn resume_timers(self: &Arc<Self>, tenure: &Arc<Tenure>) {
+        if self.shared.is_finishing.load(Relaxed) {
+            return;
+        }
+        let Some(previous) = self.partition(tenure.slot.number).tenure.clone() else { return };
+        let paused = std::mem::take(&mut *locked(&previous.paused_timers));
+        for (id, timer) in paused {
+            // They were within the limit before.
+            drop(self.start_timer(Arc::clone(tenure), &id, timer));
+        }
     }
 }

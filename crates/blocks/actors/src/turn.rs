@@ -5,6 +5,7 @@ use crate::{
     table::{ActorType, Shared, Visit},
     tables::{ACTIVATIONS, Nothing},
     tenure::Tenure,
+    timers::is_unnamed,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, sandbox::InFlight, within};
 use outrigger_keyspace::{StoreFault, TransactError, Tx};
@@ -351,14 +352,9 @@ impl Turn {
         if result.is_ok() {
             result = self.ask_for_reset(Request::Deactivate { is_moving }).await;
         }
-        // The SDKs make up such a name for a timer that has none, so an activation hook would set it a second time.
-        let unnamed = format!("{id}_Timer_");
         self.visit.with(|actor| {
             actor.confirmed = 0;
-            actor
-                .rare
-                .iter_mut()
-                .for_each(|it| it.timers.retain(|name, _| !name.starts_with(&unnamed)));
+            actor.rare.iter_mut().for_each(|it| it.timers.retain(|name, _| !is_unnamed(id, name)));
         });
         match result {
             // Another try would end the next process of the app as well.

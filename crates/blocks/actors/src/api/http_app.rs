@@ -218,8 +218,8 @@ impl HttpApp {
     async fn ask_config(&self, host: &Host) -> Option<Result<(StatusCode, Bytes), CallError>> {
         let due = Deadline::after(&*host.world, CONFIG.0);
         let asking = async {
-            let request =
-                http::Request::get("/dapr/config").body(body::empty()).unwrap_or_default();
+            let request = http::Request::get("/dapr/config").header(names::APP_ID, &*host.app_id);
+            let request = request.body(body::empty()).unwrap_or_default();
             let (head, content) = self.channel.probe(request, due).await?.into_parts();
             match body::collect(content, host.settings.max_body_bytes).await {
                 Err(body::CollectError::Broken(source)) => Err(CallError::Broken {
