@@ -173,3 +173,13 @@ fn the_runtime_recovers_after_a_server_restart() -> Result<()> {
     node.assert_no_panic();
     Ok(())
 }
+
+#[test]
+fn the_table_of_a_state_store_exists_before_its_first_request() -> Result<()> {
+    let server = Postgres::shared()?;
+    let (database, url) = server.database()?;
+    let store = component("state", "state.postgresql", &[("connectionString", &url)]);
+    let _node = Start::sidecar("shop").resource("state.yaml", &store).ready()?;
+    assert_eq!(server.sql(&database, "select count(*) from state")?, "0");
+    Ok(())
+}

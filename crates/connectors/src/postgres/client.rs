@@ -126,12 +126,15 @@ impl PostgresClient {
 
     /// Offers a ping on the connection that reads share.
     pub(super) fn with_reading_ping(self) -> Self {
-        self.0.context.offer_ping(&self, |client| async move {
-            let rows = client.read(&Sql::new(IS_READ_ONLY, []), &[]).await;
-            let is_true = |row: &Row| row.try_get(0).unwrap_or_default();
-            client.judge(rows.map(|rows| rows.iter().any(is_true)))
-        });
+        self.0.context.offer_ping(&self, |client| async move { client.reading_ping().await });
         self
+    }
+
+    /// Pings the server on the connection that reads share.
+    pub(super) async fn reading_ping(&self) -> Result<(), String> {
+        let rows = self.read(&Sql::new(IS_READ_ONLY, []), &[]).await;
+        let is_true = |row: &Row| row.try_get(0).unwrap_or_default();
+        self.judge(rows.map(|rows| rows.iter().any(is_true)))
     }
 
     /// Offers a ping that keeps no connection from the app's statements.

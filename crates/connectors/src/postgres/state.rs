@@ -60,6 +60,8 @@ struct StateStoreInner {
     /// The same for a shard, where writes have the guard's key and etag as `$6` and `$7`.
     guarded: Statements,
     prepared: AtomicBool,
+    /// Whether a ping has tried to create the tables.
+    has_tried_tables: AtomicBool,
     has_guard_function: AtomicBool,
     preparing: Mutex<()>,
 }
@@ -118,14 +120,16 @@ impl StateStore {
             _ => interval?.unwrap_or(CLEANUP),
         };
         let inner = Arc::new(StateStoreInner {
-            client: PostgresClient::open(settings, context)?.for_writes().with_reading_ping(),
+            client: PostgresClient::open(settings, context)?.for_writes(),
             statements: Statements::new(&tables, false),
             guarded: Statements::new(&tables, true),
             has_guard_function: AtomicBool::new(false),
             tables,
             prepared: AtomicBool::new(false),
+            has_tried_tables: AtomicBool::new(false),
             preparing: Mutex::default(),
         });
+        context.offer_ping(&inner, |inner| async move { inner.ping().await });
         let maintain = maintain(Arc::clone(&inner), interval);
         let maintain = context.world.spawn("PostgreSQL upkeep", Box::pin(maintain));
         let (table, target) = (&inner.tables.state, inner.client.target());
@@ -169,6 +173,20 @@ impl StateStoreInner {
         let due = self.client.due();
         if self.client.write(&self.tables.clean(), &[&millis], due).await? > 0 {
             self.client.write(&self.statements.expired, &[], self.client.due()).await?;
+        }
+        Ok(())
+    }
+
+    /// Pings the server. The first ping that reaches it creates the tables, since an app may query them before its first save.
+    async fn ping(&self) -> Result<(), String> {
+        self.client.reading_ping().await?;
+        if !self.has_tried_tables.load(Ordering::Relaxed) {
+            // Missing rights are no outage. Each request tries again, and reports its own error.
+            if let Err(fault) = self.prepare().await {
+                let component = &self.client.context().component;
+                tracing::warn!("the tables of {component} could not be created: {fault}");
+            }
+            self.has_tried_tables.store(true, Ordering::Relaxed);
         }
         Ok(())
     }

@@ -29,6 +29,9 @@ pub(super) struct Tables {
 
 /// Attempts at creating the metadata table: other processes may be creating it too.
 const ATTEMPTS: u32 = 3;
+/// How `CREATE TABLE IF NOT EXISTS` fails then, depending on how far it has come.
+const CREATED_MEANWHILE: [SqlState; 3] =
+    [SqlState::UNIQUE_VIOLATION, SqlState::DUPLICATE_TABLE, SqlState::DUPLICATE_OBJECT];
 
 impl Tables {
     pub(super) fn read(settings: &Settings<'_>, version: Version) -> Result<Self, Issue> {
@@ -68,7 +71,9 @@ impl Tables {
         );
         let mut attempts = 1;
         while let Err(fault) = lease.batch(&shared).await {
-            if fault.code() != Some(&SqlState::UNIQUE_VIOLATION) || attempts == ATTEMPTS {
+            if !fault.code().is_some_and(|code| CREATED_MEANWHILE.contains(code))
+                || attempts == ATTEMPTS
+            {
                 return Err(fault);
             }
             attempts += 1;
