@@ -385,6 +385,8 @@ async fn invoke_service_of_an_app_that_speaks_http() {
     assert_eq!(app.next().await.header("content-type"), "application/x-protobuf");
     client.invoke_service(invoke("path?b=2", Verb::Get, "")).await.unwrap();
     assert_eq!(app.next().await.path, "/path?b=2&a=1");
+    client.invoke_service(invoke("10%off", Verb::Get, "")).await.unwrap_err();
+    assert_eq!(app.next().await.path, "/10%25off?a=1");
     let refused = raw(&node, "/shop.Orders/Place", Some("compat")).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unimplemented);
     assert!(refused.message().contains("speaks HTTP"), "{}", refused.message());
@@ -418,8 +420,16 @@ async fn invoke_service_of_an_app_that_speaks_grpc() {
     typed.message.as_mut().unwrap().data.as_mut().unwrap().type_url.clone_from(&type_url);
     let response = client.invoke_service(typed).await.unwrap().into_inner();
     assert_eq!(response.data.unwrap().type_url, type_url);
+    client.invoke_service(invoke("10%off", Verb::Post, "")).await.unwrap();
     let refused = client.invoke_service(invoke("refuse", Verb::Post, "")).await.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::NotFound, "no such thing"));
+
+    let mut sampled = tonic::Request::new(invoke("traced", Verb::Post, ""));
+    let traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    sampled.metadata_mut().insert("traceparent", traceparent.parse().unwrap());
+    client.invoke_service(sampled).await.unwrap();
+    let spans = node.spans.0.lock().unwrap();
+    assert_eq!(spans.iter().filter(|span| span.name == "CallLocal/compat/traced").count(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -80,7 +80,7 @@ async fn headers_towards_the_app() {
     assert_ne!(parent, traceparent, "the app's parent is our span, not our caller's");
     let spans = node.spans.0.lock().unwrap();
     let [callee, call] = &spans[..] else { panic!("a sampled call leaves two spans: {spans:?}") };
-    assert_eq!((&*call.name, call.parent), ("InvokeService", Some(0x00f0_67aa_0ba9_02b7)));
+    assert_eq!((&*call.name, call.parent), ("CallLocal/compat/echo", Some(0x00f0_67aa_0ba9_02b7)));
     assert_eq!(
         (&*callee.name, callee.parent),
         ("CallLocal/compat/echo", Some(call.context.span_id))

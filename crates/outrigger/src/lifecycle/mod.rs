@@ -186,7 +186,10 @@ pub(crate) async fn start(
         announce(launch, &sidecars, &options, (&node, console.map(|(url, _)| url)), world);
     node.watch_resources();
     sidecars.iter().for_each(|sidecar| sidecar.started());
-    let ready = report_when_ready(sidecars.clone(), options.banner, up, Arc::clone(world), began);
+    // With a run file, Dapr's CLI writes the runtime's log to files.
+    let as_dapr = options.as_dapr && launch.run_file.is_none();
+    let ready =
+        report_when_ready(sidecars.clone(), options.banner, as_dapr, up, Arc::clone(world), began);
     drop(world.spawn("readiness", Box::pin(ready)));
     let world = Arc::clone(world);
     Ok(StartedRuntime { node, sidecars, processes, options, world, shutdowns, announcement })
@@ -196,18 +199,23 @@ pub(crate) async fn start(
 async fn report_when_ready(
     sidecars: Vec<Arc<Sidecar>>,
     banner: bool,
+    as_dapr: bool,
     up: Option<&'static str>,
     world: Arc<TokioWorld>,
     began: Mono,
 ) {
     for sidecar in &sidecars {
         sidecar.until_ready().await;
-        tracing::info!(
-            scope = "dapr.runtime",
-            app_id = sidecar.app_id(),
-            "dapr initialized. Status: Running. Init Elapsed {}ms",
-            world.mono().since(began).as_millis()
-        );
+        let millis = world.mono().since(began).as_millis();
+        let running = format!("dapr initialized. Status: Running. Init Elapsed {millis}ms");
+        tracing::info!(scope = "dapr.runtime", app_id = sidecar.app_id(), "{running}");
+        // Scripts wait for these two lines of Dapr's log on standard output.
+        if as_dapr {
+            if let Some(port) = sidecar.app_port() {
+                dapr_output::print(Mark::Info, &format!("application discovered on port {port}"));
+            }
+            dapr_output::print(Mark::Info, &running);
+        }
     }
     up.into_iter().for_each(|line| dapr_output::print(Mark::Success, line));
     if banner {

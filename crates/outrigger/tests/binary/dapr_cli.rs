@@ -1,6 +1,6 @@
 //! The binary started as `dapr`: the lines that tutorials expect on standard output, and flag parsing.
 
-use crate::harness::{Sandbox, eventually, free_port, set, stderr, stdout, try_http};
+use crate::harness::{Sandbox, eventually, free_port, plain_app, set, stderr, stdout, try_http};
 use std::{
     io::Write,
     os::unix::process::CommandExt,
@@ -47,6 +47,22 @@ fn run_prints_the_lines_that_tutorials_expect() {
     );
     assert_lines_in_order(&printed, &["== APP == oops"]);
     assert!(!printed.contains("http 3500"), "{printed}");
+}
+
+#[test]
+fn run_prints_the_log_lines_that_scripts_wait_for() {
+    let sandbox = Sandbox::new();
+    let port = plain_app();
+    let printed = sandbox.file("printed", "");
+    sandbox.file("app.sh", "until grep -q 'up and running' printed; do sleep 0.1; done");
+    let line = ["run", "--ephemeral", "--app-port", &port, "--", "timeout", "60", "sh", "app.sh"];
+    let file = std::fs::File::create(&printed).unwrap();
+    let ended = command(&sandbox, &line).stdout(file).output().unwrap();
+    assert_eq!(ended.status.code(), Some(0), "{}", stderr(&ended));
+    assert_lines_in_order(
+        &std::fs::read_to_string(printed).unwrap(),
+        &[&format!("application discovered on port {port}"), "dapr initialized. Status: Running."],
+    );
 }
 
 #[test]

@@ -14,7 +14,9 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use outrigger_calls::{CallError, CanonicalPath, Invocation, Timeouts, body, grpc as proxy_grpc};
+use outrigger_calls::{
+    BadPath, CallError, CanonicalPath, Invocation, Timeouts, body, grpc as proxy_grpc,
+};
 use outrigger_proto::{
     common::v1::{self as common, http_extension::Verb},
     rpc,
@@ -44,7 +46,7 @@ async fn invoke(
         let message = "the request names no app";
         return Err(Fault::new(&catalogue::DIRECT_INVOKE_NO_APP, message).into());
     }
-    let path = CanonicalPath::parse(&message.method).map_err(|bad| fault(id, &bad.into()))?;
+    let path = path_of(&message.method).map_err(|bad| fault(id, &bad.into()))?;
     let method = match message.http_extension.as_ref().map(common::HttpExtension::verb) {
         None | Some(Verb::None) => "POST",
         Some(verb) => verb.as_str_name(),
@@ -53,6 +55,7 @@ async fn invoke(
     let callee = resolve(&x.host, (id, metadata.as_ref()), x.named_deadline).await;
     let callee = callee.inspect_err(|error| observed.unresolved(error));
     let callee = callee.map_err(|error| fault(id, &error))?;
+    observed.name_span(&callee, x.span_name.as_deref());
     let headers = app_grpc::forwardable_headers(metadata.as_ref());
     let (status, answer) = if callee.is_grpc_app() {
         to_grpc(&x, id, &callee, &path, headers, message).await
@@ -64,6 +67,14 @@ async fn invoke(
     };
     observed.end(&callee, (&Method::POST, status), None);
     answer
+}
+
+/// The path of a method. A name that is not valid percent-encoding, such as `100%`, is taken literally.
+fn path_of(method: &str) -> Result<CanonicalPath, BadPath> {
+    match CanonicalPath::parse(method) {
+        Err(BadPath::Percent) => CanonicalPath::parse(&method.replace('%', "%25")),
+        parsed => parsed,
+    }
 }
 
 /// Moves a query that follows the method name to the front of the `querystring` field.

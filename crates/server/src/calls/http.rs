@@ -193,6 +193,7 @@ impl<'a> HttpCall<'a> {
         let callee = resolve(x.host, (address, &headers), x.named_deadline).await;
         let callee = callee.inspect_err(|error| observed.unresolved(error));
         let mut callee = callee.map_err(|error| fault(address, &error))?;
+        observed.name_span(&callee, x.exchange.map(|exchange| &exchange.span_name));
         callee.is_sent_once = x.exchange.is_none();
         callee.policy.take_if(|_| !x.has_policy);
         let mut answer = match CanonicalPath::parse(path) {

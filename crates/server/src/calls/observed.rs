@@ -12,7 +12,10 @@ use outrigger_calls::{Body, CallError, Target};
 use outrigger_kernel::{TraceContext, non_default_namespace};
 use outrigger_work::Tracked;
 use percent_encoding::percent_decode;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tonic::Code;
 
 /// The cause of the failure of a call that was cancelled.
@@ -57,6 +60,16 @@ impl<'a> ObservedCall<'a> {
         let started = Started::now(&*host.world);
         let listed = Some(hanging::track(host, address, operation.1, started.wall()));
         Self { host, trace, address, operation, started, has_ended: false, listed }
+    }
+
+    /// Gives the caller's span of a sampled call of an app its `name`.
+    pub(super) fn name_span(&self, callee: &Callee, name: Option<&OnceLock<String>>) {
+        if self.trace.context.sampled
+            && let Target::App(app) = &callee.target
+            && let Some(name) = name
+        {
+            name.get_or_init(|| span_name(app.app_id(), self.operation.1));
+        }
     }
 
     /// Records that the callee was not found.
@@ -171,7 +184,7 @@ impl<'a> ObservedCall<'a> {
         }
         let path = call.operation.trim_start_matches('/');
         let span = FinishedSpan {
-            name: format!("CallLocal/{}/{path}", app.app_id()).into(),
+            name: span_name(app.app_id(), path).into(),
             kind: SpanKind::Server,
             app_id: app.app_id().into(),
             context: callee_span(self.trace.context),
@@ -198,6 +211,11 @@ impl Drop for ObservedCall<'_> {
             self.unanswered(abandoned(), &self.observation(Outcome::Failed(&CALLER_LEFT)));
         }
     }
+}
+
+/// The name that Dapr gives to the spans on both sides of a call.
+fn span_name(app_id: &str, path: &str) -> String {
+    format!("CallLocal/{app_id}/{}", path.trim_start_matches('/'))
 }
 
 /// The status in metrics of a call whose caller has left, as nginx logs it.

@@ -41,7 +41,7 @@ use prost::Message;
 use std::{
     collections::{BTreeSet, HashMap},
     convert::Infallible,
-    sync::{Arc, LazyLock, Weak},
+    sync::{Arc, LazyLock, OnceLock, Weak},
     task::{Context, Poll},
 };
 use tokio_stream::Stream;
@@ -147,6 +147,8 @@ pub struct Call {
     /// Whether the call has the admin token, or the runtime has none.
     pub is_of_operator: bool,
     method: Option<(&'static str, &'static Rpc)>,
+    /// Where the handler of a sampled call may give its span another name than the method's.
+    pub(crate) span_name: Option<Arc<OnceLock<String>>>,
 }
 
 impl Call {
@@ -156,8 +158,10 @@ impl Call {
         let named = headers.get(&GRPC_TIMEOUT).and_then(parse_timeout);
         let named_deadline = named.map(|budget| Deadline::after(world, budget));
         let default_deadline = || Deadline::after(world, host.settings.request_timeout);
+        let trace = Trace::from_headers(world, headers, host.settings.sampling_rate.get());
         Self {
-            trace: Arc::new(Trace::from_headers(world, headers, host.settings.sampling_rate.get())),
+            span_name: trace.context.sampled.then(Arc::default),
+            trace: Arc::new(trace),
             deadline: named_deadline.unwrap_or_else(default_deadline),
             named_deadline,
             started: Started::now(world),

@@ -89,6 +89,8 @@ pub struct Exchange<'a> {
     pub(crate) held: Held<&'a BodyMemory>,
     /// The request body, once it has been read.
     content: OnceLock<Bytes>,
+    /// The name of the request's span, if the handler has given it another than the route's.
+    pub(crate) span_name: OnceLock<String>,
 }
 
 impl<'a> Exchange<'a> {
@@ -198,6 +200,7 @@ pub(crate) async fn handle_from(
         named_deadline: named.map(|named| Deadline::after(&*host.world, named)),
         held: Held::empty(&host.settings.body_memory),
         content: OnceLock::new(),
+        span_name: OnceLock::new(),
     };
     // The public port needs no token.
     let needs_no_token = surface == Surface::Public || matched.is_probe();
@@ -270,6 +273,7 @@ pub(crate) async fn handle_for_operator(host: &Arc<Host>, request: http::Request
         named_deadline: None,
         held: Held::empty(&host.settings.body_memory),
         content: OnceLock::new(),
+        span_name: OnceLock::new(),
     };
     let mut reply =
         (matched.route.handler)(&exchange, body).await.unwrap_or_else(Fault::into_reply);

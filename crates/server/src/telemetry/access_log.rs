@@ -70,7 +70,8 @@ pub(crate) fn http(
     let reason = || error.unwrap_or_else(|| status.as_str()).to_owned();
     let failed = status.is_server_error();
     let ended = if failed { SpanStatus::Error(reason()) } else { SpanStatus::Unset };
-    span(host, x.trace, Cow::Borrowed(matched.route.name), (started, took, open), ended, || {
+    let name = x.span_name.get().cloned().map_or(Cow::Borrowed(matched.route.name), Cow::Owned);
+    span(host, x.trace, name, (started, took, open), ended, || {
         vec![
             ("http.request.method", method.as_str().into()),
             ("http.route", matched.template.into()),
@@ -128,12 +129,13 @@ pub(crate) fn passed(
 
 fn rpc_span(
     x: &Call,
-    name: Cow<'static, str>,
+    method: Cow<'static, str>,
     took: Duration,
     status: SpanStatus,
     open: Option<&OpenSpans>,
 ) {
-    let method = name.clone();
+    let given = x.span_name.as_ref().and_then(|name| name.get().cloned());
+    let name = given.map_or_else(|| method.clone(), Cow::Owned);
     span(&x.host, &x.trace, name, (x.started, took, open), status, || {
         vec![("rpc.system.name", "grpc".into()), ("rpc.method", method.as_ref().into())]
     });

@@ -134,13 +134,14 @@ pub(super) fn find(host: &Host, name: &str) -> Result<Arc<PubsubComponent>, Faul
     if let Some(component) = components.of::<PubsubComponent>().get(name) {
         return Ok(Arc::clone(component));
     }
-    let (entry, message) = if name.is_empty() {
-        (&codes::PUBSUB_EMPTY, "pubsub name is empty".to_owned())
+    let fault = if name.is_empty() {
+        Fault::new(&codes::PUBSUB_EMPTY, "pubsub name is empty")
     } else {
-        let why = components.why_left_out(name);
-        (&codes::PUBSUB_NOT_FOUND, format!("pubsub {name} is not found{why}"))
+        // Programs that were written for Dapr compare this message.
+        let message = format!("pubsub {name} is not found{}", components.why_left_out(name));
+        Fault::new(&codes::PUBSUB_NOT_FOUND, "").worded(message)
     };
-    Err(Fault::new(entry, message).about("pubsub", name, true))
+    Err(fault.about("pubsub", name, true))
 }
 
 /// The default attributes of the envelopes that the app of `host` publishes.
