@@ -13,6 +13,8 @@
 //! | `file NAME` | is saved under that name |
 //! | `skip, REASON` | cannot run here |
 
+mod connect;
+
 use anyhow::{Context, Result, bail, ensure};
 use nix::{
     sys::signal::{Signal, killpg},
@@ -102,14 +104,18 @@ fn variables(page: &Path) -> String {
     format!("export PYTHONPATH='{root}/clients/python' PYTEST_PLUGINS=outrigger.testing.plugin")
 }
 
-/// Follows a page in a new home folder. A failure shows the screen.
 fn read(page: &Path) -> Result<()> {
+    read_text(page, &fs::read_to_string(page)?)
+}
+
+/// Follows the `text` of a page in a new home folder. A failure shows the screen.
+fn read_text(page: &Path, text: &str) -> Result<()> {
     let home = Folder::new("reader")?;
     home.write(".curlrc", "fail-with-body\nno-progress-meter\n")?;
     home.write("variables", &variables(page))?;
     fs::create_dir(home.join("work"))?;
     symlink(fs::canonicalize(tools::binary()?)?, home.join("outrigger"))?;
-    follow(&fs::read_to_string(page)?, &home).with_context(|| {
+    follow(text, &home).with_context(|| {
         let screen = fs::read_to_string(home.join("screen")).unwrap_or_default();
         format!("{}:\n{screen}", page.display())
     })
