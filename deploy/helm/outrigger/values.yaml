@@ -45,6 +45,9 @@ serviceAccountName: ""
 # Lets one upgrade go ahead that the chart has refused as risky. The refusal gives the number.
 confirmRevision: 0
 
+# With the controller: whether a ValidatingAdmissionPolicy refuses a `kubectl rollout restart` that would stop the store.
+guardRestarts: true
+
 # Scheduled backups of the store.
 backups:
   # s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the name of a folder on the claim. Empty: no backups.

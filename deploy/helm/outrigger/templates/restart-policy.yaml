@@ -1,5 +1,5 @@
 {{- /* The policy is outside namespaces, so only a release with the controller has the rights for it. */}}
-{{- if include "outrigger.controller.enabled" . }}
+{{- if and .Values.guardRestarts (include "outrigger.controller.enabled" .) }}
 {{- $name := printf "outrigger.%s.%s-majority" .Release.Namespace .Release.Name }}
 {{- $labels := include "outrigger.labels" . }}
 # Refuses `kubectl rollout restart` while the store cannot spare a node. Other changes pass, since they may be the repair.
@@ -22,7 +22,7 @@ spec:
         != oldObject.spec.template.metadata.?annotations[?'kubectl.kubernetes.io/restartedAt'].orValue('')
         && object.spec.template.spec == oldObject.spec.template.spec
   validations:
-    - expression: oldObject.status.?readyReplicas.orValue(0) != oldObject.spec.replicas / 2 + 1
+    - expression: oldObject.spec.replicas < 3 || oldObject.status.?readyReplicas.orValue(0) != oldObject.spec.replicas / 2 + 1
       message: >-
         only a bare majority of the store's nodes is ready, so restarting one of them would stop the store;
         first repair or delete the pods that are not ready
