@@ -20,7 +20,7 @@ pub(crate) mod prefixed;
 pub use any::{AnyBroker, External, ForgetError};
 pub(crate) use dead_letters::Copies;
 
-use crate::{NewMessage, PublishError, SubscribeError};
+use crate::{NewMessage, PublishError, SubscribeError, SubscribeOptions, dead_letter::Cause};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, Wall};
 pub use outrigger_work::Streak;
@@ -104,6 +104,27 @@ pub trait ExternalBroker: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// As [`ExternalBroker::for_subscription`], for a system that needs more of the `options` than their metadata.
+    ///
+    /// # Errors
+    /// A description of the invalid options.
+    fn for_options(
+        &self,
+        options: &SubscribeOptions,
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
+        self.for_subscription(&options.metadata)
+    }
+
+    /// Whether the system keeps a message that is [given up](Reader::give_up) for `cause`, as in a dead-letter queue of its own.
+    fn takes_back(&self, _cause: Cause) -> bool {
+        false
+    }
+
+    /// Whether the component asks for unlimited retries, whatever the policy says, unless there is a dead-letter topic.
+    fn retries_for_ever(&self) -> bool {
+        false
+    }
+
     /// The name of `group` in the system, where the component's settings override it.
     fn group<'a>(&'a self, group: &'a str) -> &'a str {
         group
@@ -167,6 +188,9 @@ pub trait Reader: Send + Sync + 'static {
     /// An attempt has ended without a result: the message waits again, and so do the later ones of its lane.
     fn put_off(&self, _receipt: Receipt) {}
 
+    /// Announces that a message was given up without a dead-letter topic; [`Reader::settle`] follows.
+    fn give_up(&self, _receipt: Receipt, _cause: Cause) {}
+
     /// Settles messages, so that the group never reads them again. Messages of one lane are settled in the order in
     /// which they were read, others in any order: if the system stores only an offset, the connector advances it to the
     /// first unsettled message.
@@ -199,6 +223,12 @@ pub trait Reader: Send + Sync + 'static {
     /// How often the system wants a heartbeat for messages in flight; `None` for never.
     fn lease(&self) -> Option<Duration> {
         None
+    }
+
+    /// Whether the reader may leave its group while the app is down: not if the system would then delete the group's messages.
+    /// The question is repeated at every [`Reader::lease`]. A reader that may not leave is replaced at once if it fails.
+    fn may_leave(&self) -> bool {
+        true
     }
 
     /// The last call at a graceful shutdown: releases unhandled messages to other members of the group at once. The

@@ -23,6 +23,9 @@ pub(crate) fn allows_skipping(metadata: &BTreeMap<String, String>) -> bool {
     })
 }
 
+/// How the groups of `outrigger topic tail` begin. Such a group ends with its command.
+pub const TAIL_GROUP: &str = "outrigger-tail-";
+
 /// The options of one consumer's subscription.
 #[derive(Clone, Debug)]
 pub struct SubscribeOptions {

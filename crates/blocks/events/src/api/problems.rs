@@ -2,6 +2,7 @@
 
 use super::readers::Readers;
 use crate::{
+    TAIL_GROUP,
     relay::OUTBOX,
     survey::{self, DeadLetters, Lag, Registered},
     tables::{Attempts, RELAY_QUEUES},
@@ -19,8 +20,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A group lags when an event has waited for this long.
 pub(super) const LATE_AFTER: Duration = Duration::from_secs(60);
-/// How the names of the groups of `outrigger topic tail` begin.
-const TAIL_GROUP: &str = "outrigger-tail-";
 /// How the name of a broker with copies of dead letters ends.
 pub(crate) const COPIES: &str = "/dead-letters";
 /// How many queues of an outbox are searched for their app.

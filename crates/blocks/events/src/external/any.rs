@@ -11,6 +11,7 @@ use crate::{
     Broker, BrokerSettings, Consumer, NewMessage, PublishError, StoreError, SubscribeError,
     SubscribeOptions, SubscriptionHandle,
     consumers::Subscriber,
+    dead_letter::Cause,
     delivery::commands,
     later::is_delayed,
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
@@ -161,6 +162,11 @@ impl AnyBroker {
     /// See [`ExternalBroker::is_storing_first_position`].
     pub(crate) fn is_storing_first_position(&self) -> bool {
         matches!(self, Self::External(external) if external.broker.is_storing_first_position())
+    }
+
+    /// See [`ExternalBroker::takes_back`].
+    pub(crate) fn takes_back(&self, cause: Cause) -> bool {
+        matches!(self, Self::External(external) if external.broker.takes_back(cause))
     }
 
     /// Whether another system keeps the topics.
@@ -380,12 +386,15 @@ impl External {
 
     fn subscribe(
         &self,
-        options: SubscribeOptions,
+        mut options: SubscribeOptions,
         consumer: Arc<dyn Consumer>,
     ) -> BoxFuture<'_, Result<SubscriptionHandle, SubscribeError>> {
         Box::pin(async move {
             options.check_names()?;
-            let own = self.broker.for_subscription(&options.metadata);
+            if options.dead_letter_topic.is_none() && self.broker.retries_for_ever() {
+                options.retry.max_retries = None;
+            }
+            let own = self.broker.for_options(&options);
             let own = own.map_err(SubscribeError::External)?;
             let (broker, world) = (own.as_ref().unwrap_or(&self.broker), &self.world);
             let member = format!("{:016x}", world.random());

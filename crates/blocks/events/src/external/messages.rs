@@ -70,7 +70,7 @@ struct Known {
     state: State,
     /// How many readers were lost since it was read.
     losses: u8,
-    /// Why it was given up, while its dead letter is not published.
+    /// Why it was given up, if it was.
     given_up: Option<Box<(Cause, String)>>,
 }
 
@@ -225,6 +225,12 @@ impl Messages {
     /// Why `item` was given up, if it was.
     pub(super) fn given_up(&self, item: &Item) -> Option<(Cause, String)> {
         self.known.get(&item.id)?.given_up.as_deref().cloned()
+    }
+
+    /// The messages that the reader has yet to settle and that were given up, each with the cause.
+    pub(super) fn given_up_to_settle(&self) -> impl Iterator<Item = (Receipt, Cause)> {
+        let cause = |id: &Arc<str>| Some(self.known.get(id)?.given_up.as_ref()?.0);
+        self.to_settle.iter().filter_map(move |(id, receipt)| Some((*receipt, cause(id)?)))
     }
 
     /// Forgets `item`, which was just taken, and the messages that wait behind it with receipts of the same group. If it

@@ -1,7 +1,7 @@
 //! An external broker whose topics have a namespace in front of their names, if its [`Scoping`] says so.
 
 use super::{ExternalBroker, Reader};
-use crate::{NewMessage, PublishError, SubscribeError};
+use crate::{NewMessage, PublishError, SubscribeError, SubscribeOptions, dead_letter::Cause};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_server::scoping::{Scoping, Undecided};
 use std::{collections::BTreeMap, sync::Arc};
@@ -89,6 +89,22 @@ impl ExternalBroker for PrefixedTopics {
     ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
         let own = self.broker.for_subscription(metadata)?;
         Ok(own.map(|broker| Arc::new(Self { broker, ..self.clone() }) as _))
+    }
+
+    fn for_options(
+        &self,
+        options: &SubscribeOptions,
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
+        let own = self.broker.for_options(options)?;
+        Ok(own.map(|broker| Arc::new(Self { broker, ..self.clone() }) as _))
+    }
+
+    fn takes_back(&self, cause: Cause) -> bool {
+        self.broker.takes_back(cause)
+    }
+
+    fn retries_for_ever(&self) -> bool {
+        self.broker.retries_for_ever()
     }
 
     fn is_storing_first_position(&self) -> bool {

@@ -24,7 +24,7 @@
 //! The reference implementation dead-letters on the first failure if there is no policy. Three quick retries cost a
 //! second and save a message that met a restart or a lock; a policy with `maxRetries: 0` turns them off.
 
-use crate::{AnyBroker, Batch, SubscribeOptions, api::PubsubComponent};
+use crate::{AnyBroker, Batch, SubscribeOptions, api::PubsubComponent, dead_letter::Cause};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_resilience::{Backoff, Matching, Retry};
 use outrigger_resources as resources;
@@ -228,10 +228,12 @@ impl PubsubComponent {
     }
 }
 
-/// The retry policy for events of `component`. The default is a few retries with `dead_letters`, and unlimited without.
+/// The retry policy for events of `component`. The default is a few retries with `dead_letters` or a broker that has dead
+/// letters of its own, and unlimited otherwise.
 #[must_use]
 pub fn retry_policy(component: &PubsubComponent, dead_letters: bool) -> Retry {
-    component.inbound.retry.clone().unwrap_or_else(|| without_policy(dead_letters))
+    let is_kept = dead_letters || component.broker.takes_back(Cause::Exhausted);
+    component.inbound.retry.clone().unwrap_or_else(|| without_policy(is_kept))
 }
 
 fn without_policy(dead_letters: bool) -> Retry {

@@ -83,6 +83,8 @@ pub(super) struct Driver {
     unread: Option<(Streak, Tracked<Held>)>,
     /// Since when the consumer accepts no deliveries.
     idle_since: Option<Mono>,
+    /// Whether a reader has failed that was not to leave its group, so that even a paused subscription reconnects.
+    must_rejoin: bool,
     timer: Option<(Mono, BoxFuture<'static, ()>)>,
 }
 
@@ -123,6 +125,7 @@ impl Driver {
             failures: 0,
             unread: None,
             idle_since: None,
+            must_rejoin: false,
             timer: None,
         };
         driver.use_reader(reader);
@@ -246,8 +249,12 @@ impl Driver {
                 && self.source.dead_lettering.is_empty()
                 && self.settling.is_none()
                 && !self.source.messages.has_last_delivery()
+                && self.source.reader.as_ref().is_some_and(|reader| reader.may_leave())
             {
                 self.leave_for_now();
+            }
+            if self.must_rejoin && self.connecting.is_none() && self.connect_at <= now {
+                self.connecting = Some(self.connect());
             }
             return;
         }
@@ -327,6 +334,7 @@ impl Driver {
         self.heartbeat_at = reader.lease().map(|_| self.world.mono());
         self.listed_reader = Some(self.list_own(HeldState::Reading(Arc::downgrade(&reader))));
         self.source.reader = Some(reader);
+        self.must_rejoin = false;
     }
 
     /// Lists the state of the subscription as a whole.
@@ -337,6 +345,7 @@ impl Driver {
 
     /// Discards a failed reader, and schedules a reconnect.
     fn lost(&mut self, error: &str) {
+        self.must_rejoin = self.source.reader.as_ref().is_some_and(|reader| !reader.may_leave());
         self.drop_reader();
         self.pause_after(error);
     }
@@ -393,6 +402,11 @@ impl Driver {
         let Some(reader) = self.source.reader.as_ref().filter(|_| self.settling.is_none()) else {
             return;
         };
+        if self.source.subscriber.options.dead_letter_topic.is_none() {
+            for (receipt, cause) in self.source.messages.given_up_to_settle() {
+                reader.give_up(receipt, cause);
+            }
+        }
         let (ids, mut receipts): (_, Vec<_>) = self.source.messages.take_done().into_iter().unzip();
         let late = self.source.messages.take_late();
         receipts.extend(late.into_iter().filter(|_| reader.takes_earlier_receipts()));
@@ -415,7 +429,7 @@ impl Driver {
         }
         self.heartbeat_at = reader.lease().map(|lease| now.plus(lease));
         let receipts = self.source.messages.receipts(reader.takes_earlier_receipts());
-        if !receipts.is_empty() {
+        if !receipts.is_empty() || (self.idle_since.is_some() && !reader.may_leave()) {
             let (reader, world) = (Arc::clone(reader), Arc::clone(&self.world));
             self.heartbeat =
                 Some(Box::pin(async move { with_timeout(&*world, reader.keep(receipts)).await }));
@@ -425,7 +439,8 @@ impl Driver {
     fn set_timer(&mut self, now: Mono) {
         let ready = self.source.ready();
         let batch = self.machine.next_due(ready);
-        let connect = Some(self.connect_at).filter(|_| self.idle_since.is_none());
+        let connect =
+            Some(self.connect_at).filter(|_| self.idle_since.is_none() || self.must_rejoin);
         let connect = connect.filter(|_| self.source.reader.is_none() && self.connecting.is_none());
         let rest = self.idle_since.map(|since| since.plus(IDLE_TIMEOUT)).filter(|at| *at > now);
         let keep = self.heartbeat_at.filter(|_| self.heartbeat.is_none());

@@ -139,13 +139,18 @@ impl Source for ReaderSource {
         let group = &subscriber.options.group;
         let provenance =
             Provenance { cause, reason, topic: &self.topic, group, id: &item.id, attempts };
+        self.messages.give_up(&item, cause, reason);
         let Some(dead_letters) = subscriber.options.dead_letter_topic.clone() else {
-            provenance.log_dropped();
+            if self.broker.takes_back(cause) {
+                let topic = &*self.topic;
+                tracing::warn!(topic, group, id = &*item.id, reason, "message left to the broker");
+            } else {
+                provenance.log_dropped();
+            }
             self.messages.done(&item);
             return;
         };
         provenance.note(&mut dead_letter.metadata, now);
-        self.messages.give_up(&item, cause, reason);
         let (broker, world) = (Arc::clone(&self.broker), Arc::clone(&self.world));
         let copies = self.copies.clone();
         self.dead_lettering.push(Box::pin(async move {
