@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 50] = [
+const MEASURES: [(&str, Measure); 52] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("namespaces", measure::namespaces::run),
@@ -63,6 +63,8 @@ const MEASURES: [(&str, Measure); 50] = [
     ("shards", measure::spread::shards),
     ("sites", measure::spread::sites),
     ("cassandra", measure::connectors::cassandra::run),
+    ("rabbitmq", measure::connectors::rabbitmq::run),
+    ("companion", measure::connectors::companion::run),
     ("invoke", measure::invoke::run),
     ("gateway", measure::gateway::run),
     ("slow-readers", measure::slow_readers::run),

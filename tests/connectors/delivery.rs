@@ -61,6 +61,11 @@ fn from_kafka() {
 }
 
 #[test]
+fn from_rabbitmq() {
+    run_all(Source::RabbitMq);
+}
+
+#[test]
 fn a_receipt_outlives_a_reload_of_its_component() -> Result<()> {
     use outrigger_tests::{Start, eventually};
     use serde_json::json;

@@ -20,6 +20,7 @@ async fn a_connector_reads_the_keys_that_its_table_calls_used() {
             ("startSequence", "1"),
         ]
     };
+    let rabbitmq = [("hostname", "127.0.0.1:1"), ("queueName", "q")];
     let vault = [("vaultToken", "t"), ("vaultAddr", "http://127.0.0.1:1")];
     for (kind, variants) in [
         ("state.redis", &[&redis[..]][..]),
@@ -32,6 +33,8 @@ async fn a_connector_reads_the_keys_that_its_table_calls_used() {
         ("configuration.postgresql", &[&postgres]),
         ("bindings.postgresql", &[&postgres]),
         ("pubsub.jetstream", &[&nats("time"), &nats("sequence")]),
+        ("pubsub.rabbitmq", &[&rabbitmq]),
+        ("bindings.rabbitmq", &[&rabbitmq]),
         ("bindings.http", &[&[("url", "http://127.0.0.1:1")]]),
         ("secretstores.hashicorp.vault", &[&vault]),
     ] {

@@ -4,6 +4,7 @@
 mod certificates;
 mod nats;
 mod postgres;
+mod rabbitmq;
 mod redis;
 mod traffic;
 

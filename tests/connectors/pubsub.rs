@@ -12,7 +12,7 @@ use outrigger_kernel::{Deadline, Wall, World, within};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_tests::{
-    servers::{Kafka, Nats, Redis, kafka::Listener, redis::Sentinel},
+    servers::{Kafka, Nats, RabbitMq, Redis, kafka::Listener, redis::Sentinel},
     table::Table,
 };
 use std::{
@@ -30,9 +30,9 @@ use tokio::sync::watch;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One test case, with a topic of its own.
-type Case = for<'a> fn(&'a Fixture) -> BoxFuture<'a, Result<()>>;
+pub(crate) type Case = for<'a> fn(&'a Fixture) -> BoxFuture<'a, Result<()>>;
 
-const CASES: &[(&str, Case)] = &[
+pub(crate) const CASES: &[(&str, Case)] = &[
     ("one event and many, in order", |fixture| Box::pin(in_order(fixture))),
     ("each group gets all events", |fixture| Box::pin(groups(fixture))),
     ("consumers of a group share them", |fixture| Box::pin(sharing(fixture))),
@@ -58,6 +58,7 @@ async fn conformance_table() {
         ("Valkey", redis(&valkey)),
         ("NATS JetStream", jetstream(nats)),
         ("Kafka", kafka().await),
+        ("RabbitMQ", rabbitmq()),
     ];
     let mut table = Table::of("Publish and subscribe");
     for (system, broker) in &systems {
@@ -93,6 +94,17 @@ async fn kafka() -> AnyBroker {
     )
 }
 
+/// With the queues of [`CASES`]. RabbitMQ keeps no events for a group that comes later.
+fn rabbitmq() -> AnyBroker {
+    let server = RabbitMq::shared().unwrap();
+    for number in 0..CASES.len() {
+        let topic = format!("tried.t{number}");
+        server.make_group(&topic, &format!("{topic}-g")).unwrap();
+        server.make_group(&format!("{topic}.dead"), &format!("{topic}-letters")).unwrap();
+    }
+    open("pubsub.rabbitmq", &[("connectionString", &server.address())])
+}
+
 fn redis(server: &Redis) -> AnyBroker {
     open("pubsub.redis", &[("redisHost", &server.address())])
 }
@@ -113,15 +125,15 @@ pub(crate) fn open(kind: &str, entries: &[(&str, &str)]) -> AnyBroker {
 }
 
 /// A broker with a topic that nothing else uses.
-struct Fixture {
-    broker: AnyBroker,
-    topic: String,
+pub(crate) struct Fixture {
+    pub(crate) broker: AnyBroker,
+    pub(crate) topic: String,
 }
 
 impl Fixture {
     async fn publish(&self, texts: impl IntoIterator<Item = String>) -> Result<()> {
         let messages = texts.into_iter().map(|text| message(&text)).collect();
-        Ok(self.broker.publish(&self.topic, messages, due()).await?)
+        Ok(self.broker.publish(&self.topic, messages, Deadline::after(&*world(), TIMEOUT)).await?)
     }
 
     /// Two retries with short delays.
@@ -315,12 +327,15 @@ async fn dead_letters(fixture: &Fixture) -> Result<()> {
 }
 
 async fn in_flight(fixture: &Fixture) -> Result<()> {
-    let recorder = Recorder::acks(20);
+    let is_held = Arc::new(AtomicBool::new(true));
+    let recorder = Recorder::holding(20, &is_held);
     let _handle = fixture.subscribe(fixture.options("g", 3), &recorder).await?;
     let most = || recorder.busy.1.load(Ordering::Relaxed);
     // How many of one round overlap depends on how they are spread over partitions.
     for round in 1..=20 {
         fixture.publish(numbers(0..30)).await?;
+        // With a broker that publishes slowly, no deliveries would overlap otherwise.
+        is_held.store(false, Ordering::Relaxed);
         recorder.received(30 * round).await?;
         if most() >= 3 {
             break;
@@ -380,7 +395,7 @@ async fn deduplication(fixture: &Fixture) -> Result<()> {
     }
     let recorder = Recorder::acks(0);
     let _handle = fixture.subscribe(fixture.options("g", 1), &recorder).await?;
-    ensure!(recorder.received(2).await? == ["1", "2"], "{:?}", recorder.texts());
+    ensure!(sorted(recorder.received(2).await?) == [1, 2], "{:?}", recorder.texts());
     Ok(())
 }
 

@@ -7,6 +7,7 @@
 pub(crate) mod cluster;
 pub(crate) mod generators;
 mod maven;
+pub(crate) mod systems;
 
 use crate::shell;
 use anyhow::{Context, Result, bail};
@@ -52,6 +53,7 @@ pub(crate) fn install() -> Result<()> {
         java_libraries()?;
     }
     conda("valkey", &["valkey-server=9.1.0"])?;
+    conda("rabbitmq", &["rabbitmq-server=4.2.5"])?;
     conda("vault", &["vault=2.0.1"])?;
     cluster::control_plane_and_helm()?;
     conda("oauth2-proxy", &["oauth2-proxy=7.15.1"])?;

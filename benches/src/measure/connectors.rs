@@ -4,7 +4,9 @@
 //! pool of 8 for writes to PostgreSQL. A connector's memory is measured in a process that does nothing else.
 
 pub(crate) mod cassandra;
+pub(crate) mod companion;
 mod kafka;
+pub(crate) mod rabbitmq;
 
 use crate::{
     load::Sample,

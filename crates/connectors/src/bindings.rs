@@ -16,6 +16,8 @@ pub const TYPES: &[&str] = &[
     "bindings.postgresql",
     #[cfg(feature = "kafka")]
     "bindings.kafka",
+    #[cfg(feature = "rabbitmq")]
+    "bindings.rabbitmq",
 ];
 
 /// Creates the binding that a component describes; `None` for a type that is not in [`TYPES`]. Returns both input and
@@ -46,6 +48,8 @@ pub fn open(
         "bindings.postgres" | "bindings.postgresql" => crate::postgres::binding(settings, context)?,
         #[cfg(feature = "kafka")]
         "bindings.kafka" => crate::kafka::open_binding(settings, context)?,
+        #[cfg(feature = "rabbitmq")]
+        "bindings.rabbitmq" => crate::rabbitmq::open_binding(settings, context)?,
         _ => return Ok(None),
     }))
 }

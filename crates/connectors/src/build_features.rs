@@ -47,6 +47,11 @@ const FEATURES: &[Feature] = &[
     },
     Feature { name: "nats", is_built: cfg!(feature = "nats"), types: &["pubsub.jetstream"] },
     Feature {
+        name: "rabbitmq",
+        is_built: cfg!(feature = "rabbitmq"),
+        types: &["pubsub.rabbitmq", "bindings.rabbitmq"],
+    },
+    Feature {
         name: "vault",
         is_built: cfg!(feature = "vault"),
         types: &["secretstores.hashicorp.vault"],

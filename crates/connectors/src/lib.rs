@@ -19,6 +19,8 @@
     allow(unused_variables, unreachable_code, reason = "a block may have no connector to open")
 )]
 
+#[cfg(any(feature = "kafka", feature = "rabbitmq"))]
+mod absence;
 #[cfg(feature = "kafka")]
 mod aws_signature;
 pub mod bindings;
@@ -42,10 +44,12 @@ pub mod pluggable;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 pub mod pubsub;
+#[cfg(feature = "rabbitmq")]
+mod rabbitmq;
 #[cfg(feature = "redis")]
 pub mod redis;
 pub mod secrets;
-#[cfg(any(feature = "redis", feature = "nats", feature = "kafka"))]
+#[cfg(any(feature = "redis", feature = "nats", feature = "kafka", feature = "rabbitmq"))]
 mod sharing;
 pub mod state;
 #[cfg(feature = "vault")]

@@ -13,6 +13,8 @@ pub const TYPES: &[&str] = &[
     "pubsub.jetstream",
     #[cfg(feature = "kafka")]
     "pubsub.kafka",
+    #[cfg(feature = "rabbitmq")]
+    "pubsub.rabbitmq",
 ];
 
 /// Creates the broker that a component describes; `None` for a type that is not in [`TYPES`].
@@ -37,6 +39,8 @@ pub fn open(
         "pubsub.jetstream" => Arc::new(crate::nats::JetStream::open(settings, context)?),
         #[cfg(feature = "kafka")]
         "pubsub.kafka" => Arc::new(crate::kafka::KafkaBroker::new(settings, context)?),
+        #[cfg(feature = "rabbitmq")]
+        "pubsub.rabbitmq" => Arc::new(crate::rabbitmq::RabbitBroker::open(settings, context)?),
         _ => return Ok(None),
     }))
 }

@@ -59,6 +59,13 @@ impl<'a> Settings<'a> {
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
+    /// Whether a setting has a placeholder that gives each instance of the app another value.
+    #[must_use]
+    pub fn differs_by_instance(&self, name: &str) -> bool {
+        let written = self.component.literal(name);
+        written.is_some_and(|text| text.contains("{uuid}") || text.contains("{podName}"))
+    }
+
     /// The text of a required setting.
     ///
     /// # Errors

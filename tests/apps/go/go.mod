@@ -7,6 +7,7 @@ require (
 	github.com/dapr/kit v0.16.2-0.20251124175541-3ac186dff64d
 	github.com/jackc/pgx/v5 v5.7.4
 	github.com/nats-io/nats.go v1.39.1
+	github.com/rabbitmq/amqp091-go v1.10.0
 	github.com/redis/go-redis/v9 v9.6.3
 )
 

@@ -1,9 +1,10 @@
 //! Where events come from.
 
+use super::receivers::PROCESS;
 use anyhow::Result;
 use outrigger_tests::{
     components::component,
-    servers::{Kafka, Nats, Redis, kafka::Listener},
+    servers::{Kafka, Nats, RabbitMq, Redis, kafka::Listener},
 };
 use tokio::runtime::Builder;
 
@@ -15,6 +16,7 @@ pub(super) enum Source {
     Redis,
     Nats,
     Kafka,
+    RabbitMq,
 }
 
 /// The topics of one receiver. The servers are shared, so their names differ from those of all others.
@@ -40,6 +42,14 @@ impl Source {
                 for name in &names {
                     runtime.block_on(Kafka::shared()?.topic(name, 1))?;
                 }
+            }
+            // It keeps no events for a group that comes later.
+            Self::RabbitMq => {
+                let [events, _, requests] = &names;
+                for group in ["shop", "shop--saga-replies", &format!("shop--{PROCESS}")] {
+                    RabbitMq::shared()?.make_group(events, group)?;
+                }
+                RabbitMq::shared()?.make_group(requests, "front")?;
             }
             Self::Embedded | Self::Streams | Self::Redis => {}
         }
@@ -69,6 +79,14 @@ impl Source {
                     ("natsURL", &Nats::shared()?.address()),
                     ("concurrency", "single"),
                     ("ackWait", "4s"),
+                ],
+            ),
+            Self::RabbitMq => with(
+                "pubsub.rabbitmq",
+                &[
+                    ("connectionString", &RabbitMq::shared()?.address()),
+                    ("concurrencyMode", "single"),
+                    ("deletedWhenUnused", "false"),
                 ],
             ),
             Self::Kafka => with(

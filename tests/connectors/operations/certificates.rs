@@ -3,7 +3,7 @@
 use crate::postgres_node::component;
 use outrigger_tests::{
     App, Folder, Node, Start, eventually, ports,
-    servers::{Nats, Redis},
+    servers::{Nats, RabbitMq, Redis},
 };
 use serde_json::json;
 use std::{fs, process::Command};
@@ -135,4 +135,35 @@ fn of_nats() {
         server.restart().unwrap();
     };
     rotate(&all, start, reload, |_| {});
+}
+
+#[test]
+fn rabbitmq_takes_a_certificate_as_the_login() {
+    let all = Certificates::new();
+    let port = ports::free();
+    let [authority, crt, key] =
+        ["authority.crt", "server.crt", "server.key"].map(|name| all.path(name));
+    let _server = RabbitMq::start(&format!(
+        "listeners.ssl.1 = 127.0.0.1:{port}\nssl_options.cacertfile = {authority}\n\
+         ssl_options.certfile = {crt}\nssl_options.keyfile = {key}\nssl_options.verify = verify_peer\n\
+         auth_mechanisms.1 = EXTERNAL\nssl_cert_login_from = common_name\ndefault_user = client"
+    ))
+    .unwrap();
+    let text = |of: &Certificates, name: &str| fs::read_to_string(of.path(name)).unwrap();
+    let mut start = Start::sidecar("shop");
+    for (name, trusted) in [("bus", &all), ("wary", &Certificates::new())] {
+        let entries = [
+            ("connectionString", &*format!("amqps://localhost:{port}")),
+            ("caCert", &text(trusted, "authority.crt")),
+            ("clientCert", &text(&all, "client.crt")),
+            ("clientKey", &text(&all, "client.key")),
+            ("saslExternal", "true"),
+        ];
+        start = start.resource(&format!("{name}.yaml"), &v1(name, "pubsub.rabbitmq", &entries));
+    }
+    let node = start.ready().unwrap();
+    let publish = |name| node.post(&format!("/v1.0/publish/{name}/paid"), &json!(1)).unwrap();
+    eventually("a publish", || (publish("bus").status == 204).then_some(()));
+    let refused = publish("wary").text();
+    assert!(refused.contains("TLS handshake"), "{refused}");
 }

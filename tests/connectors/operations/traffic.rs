@@ -273,8 +273,10 @@ impl Consumers {
         let (is_held, is_stopping) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
         let (broker, recorder) =
             (access.open("pubsub", pubsub::open), Recorder::holding(takes_ms, &is_held));
-        let options =
+        let mut options =
             SubscribeOptions { max_in_flight: 1, ..SubscribeOptions::new(TOPICS[0], "ours") };
+        // Only RabbitMQ reads this.
+        options.metadata.insert("queueType".to_owned(), "quorum".to_owned());
         let handle =
             RUNTIME.block_on(broker.subscribe(options, Arc::clone(&recorder) as _)).unwrap();
         let (process, mut input, mut output) = access.usual("consume", TOPICS[1]);

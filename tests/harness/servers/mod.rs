@@ -9,7 +9,9 @@ pub mod kafka;
 pub mod kubernetes;
 pub mod nats;
 pub mod postgres;
+pub mod rabbitmq;
 pub mod redis;
+pub mod systems;
 pub mod vault;
 
 pub use bucket::Bucket;
@@ -18,7 +20,9 @@ pub use kafka::Kafka;
 pub use kubernetes::Kubernetes;
 pub use nats::Nats;
 pub use postgres::Postgres;
+pub use rabbitmq::RabbitMq;
 pub use redis::Redis;
+pub use systems::System;
 pub use vault::Vault;
 
 use anyhow::{Context, Result, ensure};

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     bench,
     checked::{self, TestProgram},
+    components,
     shell::{self, step},
     sim, tools,
 };
@@ -57,6 +58,11 @@ const PARTS: &[Part] = &[
         name: "failover",
         about: "connectors while servers with several nodes fail",
         run: failover,
+    },
+    Part {
+        name: "components",
+        about: "outrigger-components on real servers and emulators, and killed under load",
+        run: companion,
     },
     Part {
         name: "kubernetes",
@@ -146,7 +152,7 @@ fn features() -> Result<Tally> {
     check("outrigger", "")?;
     check("outrigger", "controller")?;
     check("outrigger", "postgres")?;
-    for feature in ["redis", "cassandra", "kafka", "nats", "vault", "kubernetes"] {
+    for feature in ["redis", "cassandra", "kafka", "nats", "rabbitmq", "vault", "kubernetes"] {
         check("outrigger-connectors", feature)?;
     }
     Ok(Tally::of_passed())
@@ -235,6 +241,27 @@ fn failover() -> Result<Tally> {
         "outbox::",
     ]);
     tally::run(&mut command)
+}
+
+fn companion() -> Result<Tally> {
+    let companion = components::build()?.join(components::PROGRAM);
+    shell::run(&mut components::go(&["vet", "./..."]))?;
+    shell::run(&mut components::go(&["test", "-vet=off", "-count=1", "./..."]))?;
+    let (binary, programs) = release_and_tests()?;
+    tools::systems::install()?;
+    let mut sum = Tally::default();
+    for (name, filter) in [("connectors", "companion_systems::"), ("it", "other_systems")] {
+        let program = programs.iter().find(|program| program.name == name);
+        let mut command = with_binary(program.context("a test program is missing")?, &binary)?;
+        components::go_options(&mut command).env("OUTRIGGER_COMPONENTS_PROGRAM", &companion);
+        sum.add(tally::run(command.args([
+            "--ignored",
+            "--test-threads=1",
+            "--nocapture",
+            filter,
+        ]))?);
+    }
+    Ok(sum)
 }
 
 fn recovery() -> Result<Tally> {

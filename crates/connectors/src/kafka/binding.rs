@@ -6,7 +6,7 @@ use super::{
     reader, record,
     registry::{Registry, SCHEMA_TYPE, Versions},
 };
-use crate::ConnectorContext;
+use crate::{ConnectorContext, absence::until_gone};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, Request, Response};
 use outrigger_events::{NewMessage, PublishError, Reader, Received, dead_letter::REDRIVE_GROUP};
@@ -29,8 +29,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Delay before a failed reader is replaced.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
-/// How long the binding keeps its partitions for an app that may only be restarting.
-const AWAY_MAX: Duration = Duration::from_secs(10);
 /// How often the reader is asked whether it is stalled.
 const STALL_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of messages read at once. The app handles one message of each partition at a time.
@@ -163,22 +161,11 @@ impl Topics {
         }
     }
 
-    /// Waits until the app has been away for [`AWAY_MAX`].
-    async fn until_gone(&self, handler: &dyn Handler) {
-        let world = &*self.cluster.context.world;
-        loop {
-            handler.until_unready().await;
-            let due = Deadline::after(world, AWAY_MAX);
-            if within(world, due, handler.until_ready()).await.is_err() {
-                return;
-            }
-        }
-    }
-
     /// Delivers messages, partitions concurrently and each in order. Returns why the reader has failed, or `None` if the app
     /// is gone.
     async fn deliver(&self, reader: &dyn Reader, handler: &dyn Handler) -> Option<String> {
-        let (ending, mut gone) = (&CancellationToken::new(), Box::pin(self.until_gone(handler)));
+        let ending = &CancellationToken::new();
+        let mut gone = Box::pin(until_gone(&*self.cluster.context.world, handler));
         // The messages that wait, for each partition that has one in `handling`.
         let mut lanes: BTreeMap<Option<u64>, VecDeque<Received>> = BTreeMap::new();
         let (mut handling, mut held) = (FuturesUnordered::new(), 0);

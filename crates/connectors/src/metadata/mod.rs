@@ -9,6 +9,7 @@ mod kafka;
 mod local;
 mod nats;
 mod postgres;
+mod rabbitmq;
 mod redis;
 mod services;
 #[cfg(test)]
@@ -23,6 +24,7 @@ const TABLES: &[&[Table]] = &[
     cassandra::TABLES,
     kafka::TABLES,
     nats::TABLES,
+    rabbitmq::TABLES,
     services::TABLES,
     local::TABLES,
     blocks::TABLES,

@@ -21,7 +21,7 @@ use tracing_subscriber::{EnvFilter, Layer, layer::SubscriberExt, util::Subscribe
 pub const NOTICE: &str = "outrigger::notice";
 
 /// These log every failed attempt to connect; our own crates report a failure once.
-const SILENCED: &str = "openraft=off,async_nats::connector=off,deadpool.postgres=off";
+const SILENCED: &str = "openraft=off,async_nats::connector=off,deadpool.postgres=off,lapin=off";
 
 /// The format of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -41,6 +41,7 @@ fn a_component_of_any_block_is_refused_with_the_command_that_builds_it_in() {
         ("state.cassandra", "hosts", "cassandra"),
         ("pubsub.kafka", "brokers", "kafka"),
         ("pubsub.jetstream", "natsURL", "nats"),
+        ("pubsub.rabbitmq", "hostname", "rabbitmq"),
         ("bindings.postgresql", "connectionString", "postgres"),
         ("secretstores.hashicorp.vault", "vaultAddr", "vault"),
         ("secretstores.kubernetes", "defaultNamespace", "kubernetes"),

@@ -100,7 +100,7 @@ pub(crate) const ENTRIES: &[Group] = &[
         owners: &["*.postgresql", "*.postgres"],
         settings: &[optional("sslRootCert", "ca.pem")],
     },
-    Group { owners: &["*.kafka"], settings: &[optional("caCert", "PEM text")] },
+    Group { owners: &["*.kafka", "*.rabbitmq"], settings: &[optional("caCert", "PEM text")] },
     Group { owners: &["bindings.http"], settings: &[optional("mtlsRootCA", "ca.pem")] },
     Group {
         owners: &["secretstores.local.env"],

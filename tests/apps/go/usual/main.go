@@ -1,5 +1,5 @@
-// The usual clients of Redis (go-redis), PostgreSQL (pgx) and NATS (nats.go) with their default settings, to run beside
-// a connector. SYSTEM is redis, sentinel (the primary is called main), cluster, postgres or nats; ADDRESS is a URL, or for
+// The usual clients of Redis (go-redis), PostgreSQL (pgx), NATS (nats.go) and RabbitMQ (amqp091-go) with their default settings, to run beside
+// a connector. SYSTEM is redis, sentinel (the primary is called main), cluster, postgres, nats or rabbitmq; ADDRESS is a URL, or for
 // sentinel and cluster host:port. Each ends with its standard input.
 //
 //	usual SYSTEM ADDRESS save NAME      for each line N, stores the key NAME-N; answers ok or the error
@@ -12,14 +12,17 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/redis/go-redis/v9"
 )
 
@@ -61,6 +64,8 @@ func main() {
 		})
 	case "nats":
 		useNats(address, verb, name)
+	case "rabbitmq":
+		useRabbit(address, verb, name)
 	default:
 		useRedis(system, address, verb, name)
 	}
@@ -151,6 +156,77 @@ func useNats(address, verb, topic string) {
 			continue
 		}
 		handle(string(message.Data()), func() error { return message.DoubleAck(ctx) })
+	}
+}
+
+// Connects to the first of the nodes that responds, and declares the topic. The library does not reconnect by itself.
+func dialRabbit(urls, topic string) (connection *amqp.Connection, channel *amqp.Channel, err error) {
+	for url := range strings.SplitSeq(urls, ",") {
+		if connection, err = amqp.Dial(url); err != nil {
+			continue
+		}
+		if channel, err = connection.Channel(); err == nil {
+			err = errors.Join(channel.Confirm(false), channel.ExchangeDeclare(topic, "fanout", true, false, false, false, nil))
+		}
+		if err == nil {
+			return connection, channel, nil
+		}
+		connection.Close()
+	}
+	return nil, nil, err
+}
+
+func useRabbit(urls, verb, topic string) {
+	if verb == "publish" {
+		var channel *amqp.Channel
+		each(func(line string) (err error) {
+			if channel == nil || channel.IsClosed() {
+				if _, channel, err = dialRabbit(urls, topic); err != nil {
+					return err
+				}
+			}
+			return publishConfirmed(channel, topic, line)
+		})
+	}
+	ready := sync.OnceFunc(func() { fmt.Println("ready") })
+	for ; ; time.Sleep(pause) {
+		if connection, channel, err := dialRabbit(urls, topic); err == nil {
+			consumeRabbit(channel, topic, ready)
+			connection.Close()
+		}
+	}
+}
+
+func publishConfirmed(channel *amqp.Channel, topic, line string) error {
+	message := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte(line)}
+	confirmation, err := channel.PublishWithDeferredConfirm(topic, "", false, false, message)
+	if err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if confirmed, _ := confirmation.WaitContext(limited); !confirmed {
+		return errors.New("not confirmed")
+	}
+	return nil
+}
+
+// Reads until the channel or the consumer ends, with the connector's prefetch limit.
+func consumeRabbit(channel *amqp.Channel, topic string, ready func()) {
+	queue := group + "-" + topic
+	_, err := channel.QueueDeclare(queue, true, false, false, false, amqp.Table{amqp.QueueTypeArg: amqp.QueueTypeQuorum})
+	if errors.Join(err, channel.QueueBind(queue, "", topic, false, nil), channel.Qos(2, 0, false)) != nil {
+		return
+	}
+	deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
+	if err != nil {
+		return
+	}
+	ready()
+	for delivery := range deliveries {
+		if handle(string(delivery.Body), func() error { return delivery.Ack(false) }) != nil {
+			return
+		}
 	}
 }
 

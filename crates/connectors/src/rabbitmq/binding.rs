@@ -1,0 +1,219 @@
+//! `bindings.rabbitmq`: writes to one queue (`create`), and delivers the messages of that queue to the app, one at a time.
+
+use super::{
+    fault::Fault,
+    message::{self, Outgoing, entry},
+    options::{self, MAX_PRIORITY},
+    publisher::{Destination, Publisher},
+    reader::{CHECK_INTERVAL, QueueReader, Terms},
+    server::Server,
+    topology::{Queue, short},
+};
+use crate::{ConnectorContext, absence::until_gone};
+use lapin::types::{AMQPValue, FieldTable};
+use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, Request, Response};
+use outrigger_events::{PublishError, Reader, Received, dead_letter::Cause};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_resources::{Issue, Settings};
+use outrigger_work::Pauses;
+use std::{sync::Arc, time::Duration};
+
+/// The default of `prefetchCount`. The last of these messages must be handled within the server's `consumer_timeout`.
+const PREFETCH: u16 = 16;
+/// The backoff while one message after the other fails.
+const RETRY_PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(10));
+/// The delay before a failed reader is replaced.
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
+
+/// The binding that a component describes.
+pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Binding, Issue> {
+    if settings.text("connectionString").or(settings.text("hostname")).is_none() {
+        settings.required("host")?;
+    }
+    let name = short("the name of a queue", settings.required("queueName")?)
+        .map_err(|fault| settings.unusable("queueName", &fault.to_string()))?;
+    let mut arguments = FieldTable::default();
+    if let Some(lifetime) = options::lifetime(settings)? {
+        let lifetime = AMQPValue::LongLongInt(message::milliseconds(lifetime));
+        arguments.insert("x-message-ttl".into(), lifetime);
+    }
+    if let Some(levels) = settings.integer("maxPriority", 0..=i64::MAX)? {
+        arguments.insert(MAX_PRIORITY.into(), options::max_priority(levels));
+    }
+    let durable = settings.switch("durable")?;
+    if durable.is_none() {
+        tracing::warn!(
+            "a restart of RabbitMQ deletes the queue {name} with its messages: to keep them, use a queue with durable set to true {}",
+            context.origin()
+        );
+    }
+    let binding = Arc::new(QueueBinding {
+        publisher: Arc::new(Publisher::new(Server::open(settings, context)?)),
+        queue: Queue {
+            name,
+            durable: durable == Some(true),
+            auto_delete: settings.switch("deleteWhenUnused")? == Some(true),
+            exclusive: settings.switch("exclusive")? == Some(true),
+            arguments,
+        },
+        prefetch: options::prefetch(settings)?.unwrap_or(PREFETCH),
+        renew_after: options::renew_after(settings)?,
+    });
+    Ok(Binding { output: Some(Arc::clone(&binding) as _), input: Some(binding) })
+}
+
+struct QueueBinding {
+    publisher: Arc<Publisher>,
+    queue: Queue,
+    prefetch: u16,
+    renew_after: Option<i64>,
+}
+
+impl Output for QueueBinding {
+    fn operations(&self) -> Vec<&'static str> {
+        vec!["create"]
+    }
+
+    fn invoke(
+        &self,
+        request: Request,
+        due: Deadline,
+    ) -> BoxFuture<'_, Result<Response, BindingError>> {
+        Box::pin(async move {
+            let fault = match within(self.world(), due, self.send(request)).await {
+                Ok(Ok(())) => return Ok(Response::default()),
+                Ok(Err(fault)) => fault,
+                Err(elapsed) => Fault::Unconfirmed(elapsed.to_string()),
+            };
+            Err(match fault.into_publish_error(&self.publisher.server.context.origin()) {
+                PublishError::Invalid(why) => BindingError::Invalid(why),
+                PublishError::Unavailable(why) => BindingError::Unavailable(why),
+                PublishError::Unknown(why) => BindingError::Unknown(why),
+                other => BindingError::Failed(other.to_string()),
+            })
+        })
+    }
+}
+
+impl Input for QueueBinding {
+    fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let server = &self.publisher.server;
+            let mut unacknowledged = None;
+            let mut failure = String::new();
+            loop {
+                // A queue that ends with its last consumer needs a successor at once.
+                if !self.queue.auto_delete || failure.is_empty() {
+                    handler.until_ready().await;
+                }
+                let ended = match self.open_reader().await {
+                    Ok(reader) => {
+                        failure.clear();
+                        self.deliver(&reader, &*handler, &mut unacknowledged).await
+                    }
+                    Err(fault) => Err(server.explain(&fault)),
+                };
+                let Err(why) = ended else { continue };
+                handler.report_stall(&why);
+                if failure != why {
+                    tracing::warn!(why, "not reading; trying again until it works");
+                    failure = why;
+                }
+                self.world().sleep(REOPEN_DELAY).await;
+            }
+        })
+    }
+}
+
+impl QueueBinding {
+    fn world(&self) -> &dyn World {
+        &*self.publisher.server.context.world
+    }
+
+    async fn send(&self, request: Request) -> Result<(), Fault> {
+        let Request { data, metadata, .. } = request;
+        let lifetime = entry(&metadata, "ttl").or(entry(&metadata, "ttlInSeconds"));
+        let lifetime = lifetime.map(message::lifetime).transpose()?;
+        let outgoing = Outgoing::new(data, metadata, lifetime, self.world())?;
+        self.publisher.send_one(Destination::Queue(&self.queue), &outgoing).await
+    }
+
+    async fn open_reader(&self) -> Result<QueueReader, Fault> {
+        let terms = Terms {
+            is_auto_deleted: self.queue.declare(&self.publisher.server).await?,
+            prefetch: self.prefetch,
+            requeues: true,
+            renew_after: self.renew_after,
+            ..Terms::default()
+        };
+        QueueReader::open(&self.publisher, self.queue.name.clone(), terms).await
+    }
+
+    /// Delivers messages until the app is gone or the reader fails. `unacknowledged` is a handled message whose channel has ended
+    /// first. Without it, a handler that is slower than the server's `consumer_timeout` would get its message for ever.
+    async fn deliver(
+        &self,
+        reader: &QueueReader,
+        handler: &dyn Handler,
+        unacknowledged: &mut Option<Received>,
+    ) -> Result<(), String> {
+        let mut failures = 0_u32;
+        loop {
+            let Some(message) = reader.next(1).await?.pop() else { continue };
+            let receipt = message.receipt;
+            let earlier =
+                unacknowledged.take_if(|it| it.id == message.id && it.data == message.data);
+            let outcome = match earlier {
+                Some(_) => Some(true),
+                None => self.offer(&message, reader, handler).await?,
+            };
+            let Some(is_handled) = outcome else {
+                reader.give_back(Vec::new()).await;
+                return Ok(());
+            };
+            if is_handled {
+                failures = 0;
+            } else {
+                failures = failures.saturating_add(1);
+                self.world().sleep(RETRY_PAUSES.after(failures)).await;
+                reader.give_up(receipt, Cause::Exhausted);
+            }
+            let settled = reader.settle(vec![receipt]).await;
+            if settled.is_err() && is_handled && !message.id.is_empty() {
+                *unacknowledged = Some(message);
+            }
+            settled?;
+        }
+    }
+
+    /// Returns whether the app has handled `message`, or `None` if the app is gone and other instances should read.
+    async fn offer(
+        &self,
+        message: &Received,
+        reader: &QueueReader,
+        handler: &dyn Handler,
+    ) -> Result<Option<bool>, String> {
+        loop {
+            let leaving = async {
+                until_gone(self.world(), handler).await;
+                while !reader.may_leave() {
+                    self.world().sleep(CHECK_INTERVAL).await;
+                    reader.keep(Vec::new()).await?;
+                }
+                Ok::<_, String>(None)
+            };
+            tokio::select! {
+                biased;
+                () = handler.until_ready() => {}
+                left = leaving => return left,
+            }
+            // If the channel has ended meanwhile, the queue has the message again.
+            reader.keep(Vec::new()).await?;
+            let event = Event { data: message.data.clone(), metadata: message.metadata.clone() };
+            if let Some(result) = handler.offer(event).await {
+                return Ok(Some(result.is_ok()));
+            }
+            self.world().sleep(RETRY_PAUSES.after(1)).await;
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Exchanges and queues, and their declaration.
+//!
+//! What exists with another definition is an error, except if only the flag `auto-delete` differs. Otherwise no app could change
+//! `deletedWhenUnused` until all apps of its topics had stopped.
+
+use super::{
+    fault::{Fault, refusal},
+    server::Server,
+};
+use lapin::{
+    ExchangeKind,
+    options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions},
+    protocol::AMQPSoftError,
+    types::{FieldTable, MAX_SHORT_STRING_LENGTH, ShortString},
+};
+
+/// `text` as a name, key or property. `what` says which, for the error.
+pub(super) fn short(what: &str, text: &str) -> Result<ShortString, Fault> {
+    match ShortString::try_new(text) {
+        // The server removes line breaks from the names that it declares.
+        Ok(short) if !text.contains(['\0', '\r', '\n']) => Ok(short),
+        _ => Err(Fault::Invalid(format!(
+            "in RabbitMQ, {what} is one line of at most {MAX_SHORT_STRING_LENGTH} bytes"
+        ))),
+    }
+}
+
+pub(super) struct Exchange {
+    pub(super) name: ShortString,
+    pub(super) kind: ExchangeKind,
+    pub(super) durable: bool,
+    pub(super) auto_delete: bool,
+}
+
+impl Exchange {
+    pub(super) async fn declare(&self, server: &Server) -> Result<(), Fault> {
+        let declare = |auto_delete| async move {
+            let channel = server.channel().await?;
+            let options =
+                ExchangeDeclareOptions { durable: self.durable, auto_delete, ..Default::default() };
+            let name = self.name.clone();
+            let kind = self.kind.clone();
+            server
+                .request(channel.exchange_declare(name, kind, options, FieldTable::default()))
+                .await
+        };
+        with_either_flag(self.auto_delete, declare).await.map(drop)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    pub(super) name: ShortString,
+    pub(super) durable: bool,
+    pub(super) auto_delete: bool,
+    pub(super) exclusive: bool,
+    pub(super) arguments: FieldTable,
+}
+
+impl Queue {
+    /// Returns whether the queue, as it exists, is deleted with its last consumer.
+    pub(super) async fn declare(&self, server: &Server) -> Result<bool, Fault> {
+        let declare = |auto_delete| async move {
+            let channel = server.channel().await?;
+            let options = QueueDeclareOptions {
+                durable: self.durable,
+                exclusive: self.exclusive,
+                auto_delete,
+                ..Default::default()
+            };
+            let request = channel.queue_declare(self.name.clone(), options, self.arguments.clone());
+            server.request(request).await.map(drop)
+        };
+        with_either_flag(self.auto_delete, declare).await
+    }
+
+    /// Declares `exchange`, and has it route messages with one of `keys` to this queue.
+    pub(super) async fn bind(
+        &self,
+        server: &Server,
+        exchange: &Exchange,
+        keys: &[ShortString],
+    ) -> Result<(), Fault> {
+        exchange.declare(server).await?;
+        let channel = server.channel().await?;
+        for key in keys {
+            let request = channel.queue_bind(
+                self.name.clone(),
+                exchange.name.clone(),
+                key.clone(),
+                QueueBindOptions::default(),
+                FieldTable::default(),
+            );
+            server.request(request).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Where a queue sends the messages that its consumers reject.
+pub(super) struct DeadLetters {
+    pub(super) exchange: Exchange,
+    pub(super) queue: Queue,
+}
+
+impl DeadLetters {
+    pub(super) async fn declare(&self, server: &Server) -> Result<(), Fault> {
+        self.queue.declare(server).await?;
+        self.queue.bind(server, &self.exchange, &[ShortString::default()]).await
+    }
+}
+
+/// Declares with `auto_delete`, and after a conflict with its opposite. Returns the flag that the server has accepted.
+async fn with_either_flag<F: Future<Output = Result<(), Fault>>>(
+    auto_delete: bool,
+    declare: impl Fn(bool) -> F,
+) -> Result<bool, Fault> {
+    let error = match Box::pin(declare(auto_delete)).await {
+        Err(Fault::Client(error)) => error,
+        other => return other.map(|()| auto_delete),
+    };
+    match refusal(&error) {
+        Some((AMQPSoftError::PRECONDITIONFAILED, text)) => {
+            match Box::pin(declare(!auto_delete)).await {
+                Err(Fault::Client(again)) if refusal(&again).is_some() => {
+                    Err(Fault::Conflict(text.to_owned()))
+                }
+                other => other.map(|()| !auto_delete),
+            }
+        }
+        Some((AMQPSoftError::ACCESSREFUSED, text)) => Err(Fault::Refused(text.to_owned())),
+        _ => Err(error.into()),
+    }
+}

@@ -1,0 +1,288 @@
+//! What is particular to RabbitMQ: declarations, routing, its own dead letters and limits, and the binding.
+
+use crate::{
+    component::{component, due, world},
+    pubsub::{self, Recorder, message},
+};
+use anyhow::{Context, Result, ensure};
+use outrigger_events::{
+    AnyBroker, NewMessage, PublishError, SubscribeOptions, SubscriptionHandle, Verdict,
+};
+use outrigger_kernel::World;
+use outrigger_tests::{App, Reply, Start, components, eventually, servers::RabbitMq, wait::SOON};
+use serde_json::{Value, json};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+const KIND: &str = "pubsub.rabbitmq";
+const PERMANENT: (&str, &str) = ("deletedWhenUnused", "false");
+
+fn server() -> &'static RabbitMq {
+    RabbitMq::shared().unwrap()
+}
+
+fn broker(entries: &[(&str, &str)]) -> AnyBroker {
+    pubsub::open(KIND, &[&[("connectionString", &*server().address())], entries].concat())
+}
+
+/// A subscription of the app's own group.
+fn options(topic: &str, metadata: &[(&str, &str)]) -> SubscribeOptions {
+    let metadata = metadata.iter().map(|&(name, text)| (name.into(), text.into())).collect();
+    SubscribeOptions { metadata, ..SubscribeOptions::new(topic, "app") }
+}
+
+async fn subscribe(
+    broker: &AnyBroker,
+    options: SubscribeOptions,
+    recorder: &Arc<Recorder>,
+) -> Result<SubscriptionHandle> {
+    Ok(broker.subscribe(options, Arc::clone(recorder) as _).await?)
+}
+
+async fn publish(broker: &AnyBroker, topic: &str, texts: &[&str]) -> Result<(), PublishError> {
+    broker.publish(topic, texts.iter().copied().map(message).collect(), due()).await
+}
+
+fn with_entry(text: &str, name: &str, value: &str) -> NewMessage {
+    NewMessage { metadata: [(name.into(), value.into())].into(), ..message(text) }
+}
+
+fn get(path: &str) -> Result<Value> {
+    server().ask("GET", path, &Value::Null)
+}
+
+fn set_policy(queue: &str, definition: &Value) -> Result<Value> {
+    let policy = json!({"pattern": format!("^{queue}$"), "definition": definition});
+    server().ask("PUT", &format!("policies/%2F/{queue}"), &policy)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_has_daprs_declaration_and_a_different_one_is_refused() -> Result<()> {
+    let entries = [("enableDeadLetter", "true"), ("maxLen", "50")];
+    let wanted = options("declared", &[("maxPriority", "3"), ("singleActiveConsumer", "true")]);
+    let recorder = Recorder::acks(0);
+    let _first = subscribe(&broker(&entries), wanted.clone(), &recorder).await?;
+    let queue = get("queues/%2F/app-declared")?;
+    let arguments = json!({
+        "x-dead-letter-exchange": "dlx-app-declared", "x-max-length": 50, "x-max-priority": 3,
+        "x-queue-type": "classic", "x-single-active-consumer": true,
+    });
+    assert_eq!(queue["arguments"], arguments);
+    for made in [queue, get("queues/%2F/dlq-app-declared")?, get("exchanges/%2F/declared")?] {
+        ensure!(made["durable"] == true && made["auto_delete"] == true, "{made}");
+    }
+    subscribe(&broker(&[entries[0], entries[1], PERMANENT]), wanted.clone(), &recorder).await?;
+    let refused = subscribe(&broker(&entries[..1]), wanted, &recorder).await.err();
+    assert!(refused.context("it is accepted")?.to_string().contains("x-max-length"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_follow_their_keys_and_an_exchange_that_has_gone_comes_back() -> Result<()> {
+    let broker = broker(&[("exchangeKind", "topic")]);
+    let recorder = Recorder::acks(0);
+    let handle =
+        subscribe(&broker, options("keyed", &[("routingKey", "eu.*,us")]), &recorder).await?;
+    let events = ["eu.de", "asia", "us"].map(|key| with_entry(key, "routingKey", key));
+    broker.publish("keyed", events.into(), due()).await?;
+    assert_eq!(recorder.received(2).await?, ["eu.de", "us"]);
+    handle.stop(SOON).await;
+    broker.forget("keyed", "app").await?;
+    eventually("the exchange is gone", || get("exchanges/%2F/keyed").err());
+    Ok(publish(&broker, "keyed", &["to nobody"; 200]).await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publish_succeeds_only_if_the_server_has_taken_it() -> Result<()> {
+    set_policy("app-full", &json!({"max-length": 1, "overflow": "reject-publish"}))?;
+    server().make_group("full", "app")?;
+    let broker = broker(&[]);
+    let large = "x".repeat(1_100_000);
+    for bad in [
+        message(&large),
+        with_entry("", "note", &large),
+        with_entry("", "routingKey", &large[..256]),
+        with_entry("", "CC", "me"),
+    ] {
+        let error = broker.publish("full", vec![bad], due()).await.unwrap_err();
+        ensure!(error.is_refusal(), "{error}");
+    }
+    let each = PublishError::each(publish(&broker, "full", &["first", "second"]).await, 2);
+    ensure!(matches!(each[..], [Ok(()), Err(PublishError::Unknown(_))]), "{each:?}");
+    assert_eq!(server().take("app-full").context("empty")?["properties"]["delivery_mode"], 2);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_is_given_up_goes_where_the_component_says() -> Result<()> {
+    for (topic, switch, dead_letter_topic, kept_in) in [
+        ("rejected", "enableDeadLetter", None, "dlq-app-rejected"),
+        ("requeued", "requeueInFailure", None, "app-requeued"),
+        ("moved", "enableDeadLetter", Some("unread"), "unrouted-unread"),
+    ] {
+        let broker = broker(&[(switch, "true"), PERMANENT]);
+        let mut options = options(topic, &[]);
+        options.retry.max_retries = Some(0);
+        options.dead_letter_topic = dead_letter_topic.map(str::to_owned);
+        let recorder = Recorder::new(20, |_| Verdict::retry("no"));
+        let handle = subscribe(&broker, options, &recorder).await?;
+        if topic == "rejected" {
+            server().ask("DELETE", &format!("queues/%2F/{kept_in}"), &Value::Null)?;
+        }
+        publish(&broker, topic, &["bad"]).await?;
+        if topic == "requeued" {
+            eventually("it comes again", || recorder.texts().into_iter().nth(2));
+            handle.stop(SOON).await;
+        }
+        assert_eq!(eventually(kept_in, || server().take(kept_in))["payload"], "bad");
+        assert_eq!(server().take(&format!("dlq-app-{topic}")), None);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failing_events_do_not_use_up_the_prefetch_limit() -> Result<()> {
+    for kind in ["classic", "quorum"] {
+        let broker = broker(&[]);
+        let recorder = Recorder::new(0, |_| Verdict::retry("no"));
+        let _handle = subscribe(&broker, options(kind, &[("queueType", kind)]), &recorder).await?;
+        publish(&broker, kind, &["1", "2", "3", "4", "5", "6", "last"]).await?;
+        eventually("the last event", || recorder.texts().into_iter().find(|it| it == "last"));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_outlives_the_delivery_limit_of_a_quorum_queue() -> Result<()> {
+    let broker = broker(&[]);
+    for restart in 0..25 {
+        let recorder = Recorder::new(0, |_| Verdict::retry("no"));
+        let handle =
+            subscribe(&broker, options("often", &[("queueType", "quorum")]), &recorder).await?;
+        if restart == 0 {
+            publish(&broker, "often", &["bad"]).await?;
+        }
+        eventually(&format!("delivery {restart}"), || recorder.texts().pop());
+        handle.stop(SOON).await;
+    }
+    eventually("the event", || server().take("app-often"));
+    assert_eq!(server().take("app-often"), None);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_that_outlasts_the_consumer_timeout_runs_once() -> Result<()> {
+    set_policy("app-slow", &json!({"consumer-timeout": 1_000}))?;
+    let broker = broker(&[PERMANENT, ("concurrencyMode", "single")]);
+    let is_held = Arc::new(AtomicBool::new(true));
+    let recorder = Recorder::holding(0, &is_held);
+    let _handle = subscribe(&broker, options("slow", &[]), &recorder).await?;
+    publish(&broker, "slow", &["1", "2"]).await?;
+    eventually("the timeout", || server().log().find("'app-slow' in vhost '/' has timed out"));
+    is_held.store(false, Ordering::Relaxed);
+    assert_eq!(recorder.received(2).await?, ["1", "2"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_subscriber_keeps_its_queue_until_another_one_reads() -> Result<()> {
+    let broker = broker(&[]);
+    let paused = subscribe(&broker, options("paused", &[]), &Recorder::acks(0)).await?;
+    paused.pause();
+    // Longer than a paused subscription stays in its group at other brokers.
+    world().sleep(Duration::from_secs(9)).await;
+    server().ask("DELETE", "queues/%2F/app-paused", &Value::Null)?;
+    eventually("it is bound again", || {
+        get("bindings/%2F/e/paused/q/app-paused").ok()?.get(0).cloned()
+    });
+    publish(&broker, "paused", &["1", "2", "3"]).await?;
+    let recorder = Recorder::acks(0);
+    let _other = subscribe(&broker, options("paused", &[]), &recorder).await?;
+    recorder.received(3).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_temporary_queue_keeps_its_events_in_order_through_long_retries_and_a_reload()
+-> Result<()> {
+    set_policy("app-kept", &json!({"consumer-timeout": 10_000}))?;
+    let entries =
+        [("concurrencyMode", "single"), ("prefetchCount", "10"), ("consumerTimeout", "3s")];
+    let failing = Recorder::new(0, |_| Verdict::retry("no"));
+    let old = subscribe(&broker(&entries), options("kept", &[]), &failing).await?;
+    publish(&broker(&[]), "kept", &["1", "2", "3"]).await?;
+    world().sleep(Duration::from_secs(12)).await;
+    old.stop(SOON).await;
+    ensure!(failing.texts().iter().all(|text| text == "1"), "{:?}", failing.texts());
+    let recorder = Recorder::acks(0);
+    let _new = subscribe(&broker(&entries), options("kept", &[]), &recorder).await?;
+    assert_eq!(recorder.received(3).await?, ["1", "2", "3"]);
+    Ok(())
+}
+
+#[test]
+fn the_queue_of_a_trigger_is_permanent_whatever_the_consumer_id() -> Result<()> {
+    let entries =
+        [("host", &*server().address()), ("consumerID", "{uuid}"), ("queueType", "quorum")];
+    let trigger = json!({
+        "apiVersion": "outrigger.dev/v1", "kind": "Workflow", "metadata": {"name": "ship"}, "scopes": ["shop"],
+        "spec": {"triggers": [{"pubsub": "bus", "topic": "sold"}]},
+    });
+    let _node = Start::sidecar("shop")
+        .resource("bus.yaml", &components::component("bus", KIND, "v1", &entries))
+        .resource("ship.yaml", &trigger.to_string())
+        .ready()?;
+    assert_eq!(
+        eventually("the queue", || get("queues/%2F/shop--ship-sold").ok())["type"],
+        "quorum"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_name_their_cause_and_no_password() {
+    let url = format!("amqp://guest:sesame@127.0.0.1:{}", server().port);
+    let refused = publish(&pubsub::open(KIND, &[("host", &url)]), "t", &["x"]).await;
+    let mut errors = vec![(refused.unwrap_err().to_string(), "refuses the login")];
+    for (entry, cause) in [
+        (("connectionString", "guest:sesame@127.0.0.1"), "not a URL"),
+        (("protocol", "amqps"), "both amqp and amqps"),
+        (("caCert", "text"), "not encrypted"),
+    ] {
+        let issue = component(KIND, &[("host", &url), entry], |settings, context| {
+            outrigger_connectors::pubsub::open(KIND, settings, context).err().unwrap()
+        });
+        errors.push((issue.to_string(), cause));
+    }
+    for (error, cause) in errors {
+        assert!(error.contains(cause) && !error.contains("sesame"), "{error}");
+    }
+}
+
+#[test]
+fn the_binding_retries_a_failure_and_declares_a_deleted_queue_again() -> Result<()> {
+    let is_first = AtomicBool::new(true);
+    let app = App::start(move |request| {
+        let fails = request.json() == "first" && is_first.swap(false, Ordering::Relaxed);
+        Reply::status(if fails { 500 } else { 200 })
+    })?;
+    let entries = [("host", &*server().address()), ("queueName", "tasks"), ("durable", "true")];
+    let binding = components::component("tasks", "bindings.rabbitmq", "v1", &entries);
+    let node = Start::sidecar("shop").app_port(app.port).resource("a.yaml", &binding).ready()?;
+    let send = |text: &str| {
+        let request = json!({"operation": "create", "data": text, "metadata": {"colour": "green"}});
+        let response = node.post("/v1.0/bindings/tasks", &request).unwrap();
+        assert!(response.status < 300, "{}", response.text());
+    };
+    let seen = |text: &str, index| app.seen().into_iter().filter(|it| it.json() == text).nth(index);
+    send("first");
+    assert_eq!(eventually("the retry", || seen("first", 1)).header("colour"), Some("green"));
+    server().ask("DELETE", "queues/%2F/tasks", &Value::Null)?;
+    send("second");
+    eventually("the second message", || seen("second", 0));
+    Ok(())
+}
