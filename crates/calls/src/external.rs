@@ -8,17 +8,16 @@
 //!
 //! So calls go round-robin over the addresses of a name, a balancer chooses and ejects among them, and a call fails
 //! over from an unreachable one. Until a first connection has shown which address family works, a host has a single
-//! channel, which connects to the first address that answers and stays with it.
+//! channel, which connects to the first address that answers and stays with it. Behind a proxy, the addresses are the proxy's.
 
 use crate::{
-    AddressScope, AppChannel, Base, CallError, ClientTls, ConnectionLimits, Instances,
-    OutboundSettings, Timeouts,
+    AppChannel, Base, CallError, ClientTls, ConnectionLimits, Instances, OutboundClient, Timeouts,
     directory::Member,
     discovery::{
         Discovery, DiscoverySettings, DnsClient, DnsSource, ENDPOINTS_MAX, Endpoint,
         EndpointAddress, Source,
     },
-    http_client::{Address, Host, Pool, PoolSettings, Protocol, Security},
+    http_client::{Address, Host, Pool, PoolSettings, Protocol, ProxyRoute, Reach, Security},
 };
 use outrigger_kernel::{Deadline, World};
 use outrigger_resilience::WEIGHT_MAX;
@@ -39,7 +38,11 @@ pub struct External {
     tls: Option<Arc<ClientTls>>,
     connections: PoolSettings,
     world: Arc<dyn World>,
-    scope: AddressScope,
+    scope: Reach,
+    proxy: Option<Arc<ProxyRoute>>,
+    /// Whether it is a gateway's backend, and the copy that is one: see [`External::as_backend`].
+    is_backend: bool,
+    backend: OnceLock<Arc<Self>>,
     dns: DnsClient,
     /// The discovery of its endpoints, if SRV records are used.
     records: Option<SrvDiscovery>,
@@ -67,6 +70,13 @@ struct Resolved {
     instances: Arc<Instances>,
 }
 
+impl Resolved {
+    fn empty(name: &str) -> Mutex<Self> {
+        let instances = Arc::new(Instances::new(name, "", Vec::new(), None, None));
+        Mutex::new(Self { found: 0, hosts: Vec::new(), version: 0, instances })
+    }
+}
+
 /// How an external service is located.
 #[derive(Clone, Copy, Debug)]
 pub enum ServiceLocation<'a> {
@@ -88,8 +98,9 @@ impl External {
         location: ServiceLocation<'_>,
         limits: ConnectionLimits,
         cleartext: Protocol,
-        (settings, dns, world): (&OutboundSettings, &DnsClient, &Arc<dyn World>),
+        (client, scope): (&OutboundClient, Reach),
     ) -> Arc<Self> {
+        let OutboundClient { settings, dns, world, .. } = client;
         let stub = world.sandbox().and_then(|sandbox| sandbox.stub_address(base.host()));
         let stub = stub.map(|at| [Endpoint::host(&at.ip().to_string(), at.port())]);
         let location = stub.as_ref().map_or(location, |stub| ServiceLocation::Endpoints(stub));
@@ -108,7 +119,11 @@ impl External {
             }
             ServiceLocation::Url | ServiceLocation::Endpoints(_) => None,
         };
-        let no_instances = Arc::new(Instances::new(name, "", Vec::new(), None, None));
+        let proxy = match location {
+            ServiceLocation::Url => client.proxy_route(base),
+            // A proxy would look up the URL's host, and ignore these.
+            ServiceLocation::Endpoints(_) | ServiceLocation::Records(_) => None,
+        };
         let external = Self {
             name: name.to_owned(),
             base: base.clone(),
@@ -117,24 +132,58 @@ impl External {
             tls: tls.cloned(),
             connections,
             world: Arc::clone(world),
-            scope: settings.scope,
+            // The proxy itself may well be on this machine.
+            scope: if proxy.is_some() { Reach::Anywhere } else { scope },
+            proxy,
+            is_backend: false,
+            backend: OnceLock::new(),
             dns: dns.clone(),
             records,
-            resolved: Mutex::new(Resolved {
-                found: 0,
-                hosts: Vec::new(),
-                version: 0,
-                instances: no_instances,
-            }),
+            resolved: Resolved::empty(name),
         };
         match location {
             ServiceLocation::Url => {
-                external.set_endpoints(&[Endpoint::host(base.host(), base.port())], 0)
+                let next = next_hop(base, external.proxy.as_deref());
+                external.set_endpoints(&[Endpoint::host(next.host(), next.port())], 0);
             }
             ServiceLocation::Endpoints(endpoints) => external.set_endpoints(endpoints, 0),
             ServiceLocation::Records(_) => {}
         }
         Arc::new(external)
+    }
+
+    /// The same service as a gateway's backend: it is reached without a proxy, and requests and redirects pass as they are.
+    pub(crate) fn as_backend(&self) -> &Arc<Self> {
+        self.backend.get_or_init(|| {
+            let records = self.records.as_ref().map(|records| SrvDiscovery {
+                source: Arc::clone(&records.source),
+                known: OnceLock::new(),
+            });
+            let backend = Self {
+                name: self.name.clone(),
+                base: self.base.clone(),
+                tls: self.tls.clone(),
+                connections: self.connections.clone(),
+                world: Arc::clone(&self.world),
+                proxy: None,
+                is_backend: true,
+                backend: OnceLock::new(),
+                dns: self.dns.clone(),
+                records,
+                resolved: Resolved::empty(&self.name),
+                ..*self
+            };
+            let endpoints = match self.proxy {
+                Some(_) => vec![Endpoint::host(self.base.host(), self.base.port())],
+                None => self.resolved().hosts.iter().map(|it| it.endpoint.clone()).collect(),
+            };
+            backend.set_endpoints(&endpoints, 0);
+            Arc::new(backend)
+        })
+    }
+
+    pub(crate) fn is_backend(&self) -> bool {
+        self.is_backend
     }
 
     /// The current instances; the same `Arc` until endpoints or addresses change.
@@ -257,6 +306,7 @@ impl External {
             home,
             server_name: self.base.host().to_owned(),
             authority: self.base.authority().clone(),
+            proxy: self.proxy.clone(),
         };
         let (connections, world) = (self.connections.clone(), Arc::clone(&self.world));
         let pool = Pool::new(address, protocol, security, connections, world);
@@ -266,6 +316,11 @@ impl External {
     fn resolved(&self) -> MutexGuard<'_, Resolved> {
         self.resolved.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// What a connection for `service` goes to.
+pub(crate) fn next_hop<'a>(service: &'a Base, route: Option<&'a ProxyRoute>) -> &'a Base {
+    route.and_then(|route| route.proxy().ok()).unwrap_or(service)
 }
 
 /// A number that changes when the addresses of any host do.

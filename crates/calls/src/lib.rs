@@ -21,6 +21,7 @@
 //! | `http_client/` | connections, the outgoing request and its timeouts |
 //! | `http_client/polling.rs` | [`DeferredWaker`], [`LazyTimer`]: poll a connection without needless wake-ups and timers |
 //! | `outbound.rs`, `external.rs` | external services, and the instances they have |
+//! | `http_client/proxies.rs`, `http_client/trust.rs`, `redirects/` | the proxies, certificates and redirects of all outgoing HTTP |
 //! | `service_url.rs` | [`ServiceUrl`]: a client for external services that the runtime itself uses |
 //! | `url_login.rs` | the user and password in a URL: sent as a header, and kept out of messages |
 //! | `response_cache.rs` | HTTP response cache (RFC 9111) with single flight |
@@ -53,6 +54,7 @@ pub mod marks;
 mod opaque;
 mod outbound;
 mod peers;
+mod redirects;
 mod response_cache;
 mod service_url;
 mod work_watch;
@@ -78,8 +80,9 @@ pub use fallback::{
 };
 pub use fault_injection::{FaultInjection, FaultSettings};
 pub use http_client::{
-    BodyError, DeferredWaker, IDLE_DEFAULT, LazyTimer, REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT,
-    Timeouts, poll_read_in_budget, remove_headers, resolve, strip_hop_by_hop,
+    BodyError, DeferredWaker, Dialer, IDLE_DEFAULT, LazyTimer, REPLAY_BYTES_MAX,
+    STREAM_IDLE_DEFAULT, Timeouts, Trust, poll_read_in_budget, remove_headers, resolve,
+    strip_hop_by_hop,
 };
 pub use invoke::{
     ABANDONED_AFTER, AccessList, AttemptLog, BadPath, CallOptions, CallPolicy, CallWatch, Caller,
@@ -88,12 +91,13 @@ pub use invoke::{
 };
 pub use opaque::Opaque;
 pub use outbound::{
-    AddressScope, BadTls, ClientTls, ConnectionLimits, OutboundClient, OutboundSettings,
+    AddressScope, BadTls, ClientTls, ConnectionLimits, NoProxy, OutboundClient, OutboundSettings,
 };
 pub use peers::{
     AppDescription, DirectRoute, PeerAddress, PeerApp, PeerConnector, PeerCredentials,
     PeerIdentity, Relay, Relayed,
 };
+pub use redirects::Redirects;
 pub use response_cache::{HttpCache, HttpCacheSettings};
 pub use service_url::ServiceUrl;
 pub use url_login::{split_login, without_secrets};

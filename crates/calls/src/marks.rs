@@ -21,6 +21,8 @@ pub const UPGRADE: HeaderName = HeaderName::from_static("outrigger-upgrade");
 pub const CALLBACK: HeaderName = HeaderName::from_static("outrigger-callback");
 /// Differs between the rules of a gateway that change a request differently, so that they share no cached response.
 pub const VARIANT: HeaderName = HeaderName::from_static("outrigger-variant");
+/// With `manual`, a call of an endpoint gets a redirect as its response. The endpoint does not see this header.
+pub(crate) const REDIRECTS: HeaderName = HeaderName::from_static("outrigger-redirects");
 /// `prepare`, `commit` or `abort`, in the calls of a transaction's coordinator.
 pub const TRANSACTION_PHASE: &str = "outrigger-transaction-phase";
 

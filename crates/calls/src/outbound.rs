@@ -1,11 +1,15 @@
-//! The outbound HTTP client for external services: plain or TLS, HTTP/1.1 or HTTP/2 as negotiated.
+//! The outbound HTTP client for external services: plain or TLS, HTTP/1.1 or HTTP/2 as negotiated, directly or through a proxy.
 
 use crate::{
-    Base, Body, CallError, External, HttpEndpoint, Instances, Target, Timeouts,
+    Base, Body, CallError, External, HttpEndpoint, Instances, Redirects, Target, Timeouts, body,
     discovery::DnsClient,
-    external::ServiceLocation,
-    http_client::{Outgoing, Protocol},
+    external::{ServiceLocation, next_hop},
+    http_client::{
+        Address, Connector, Dialer, Host, Outgoing, Protocol, Proxies, ProxyRoute, Reach,
+        RetryMemory, Security, Upload,
+    },
     invoke::any_instance,
+    redirects::FirstHop,
     strip_hop_by_hop,
 };
 use http::{Request, Response};
@@ -21,6 +25,13 @@ pub use crate::http_client::{BadTls, ClientTls};
 
 /// The maximum number of origins whose connections are kept.
 const ORIGINS_MAX: usize = 256;
+
+/// The `User-Agent` of a request that has none.
+pub(crate) const AGENT: &str = concat!("outrigger/", env!("CARGO_PKG_VERSION"));
+
+/// The extension of a request that [`OutboundClient::send`] sends without a proxy.
+#[derive(Clone, Copy, Debug)]
+pub struct NoProxy;
 
 /// How external services are reached.
 #[derive(Clone, Debug)]
@@ -64,14 +75,18 @@ pub enum AddressScope {
     #[default]
     Anywhere,
     /// Only addresses of the public internet: not this machine, not the local network, not a cloud's metadata service.
+    /// No proxy is used, since the address that a proxy connects to cannot be checked.
     Public,
 }
 
 /// Calls external services, keeping connections to each.
 pub struct OutboundClient {
-    settings: OutboundSettings,
-    world: Arc<dyn World>,
-    dns: DnsClient,
+    pub(crate) settings: OutboundSettings,
+    pub(crate) world: Arc<dyn World>,
+    pub(crate) dns: DnsClient,
+    proxies: Proxies,
+    /// For streamed bodies that a redirect may ask for again.
+    pub(crate) retry_memory: RetryMemory,
     origins: Mutex<HashMap<Origin, KnownOrigin>>,
 }
 
@@ -82,6 +97,7 @@ struct Origin {
     /// The identity of the TLS configuration. Two endpoints at one address may differ in it, and must not share
     /// connections.
     tls: usize,
+    reach: Reach,
 }
 
 struct KnownOrigin {
@@ -91,15 +107,24 @@ struct KnownOrigin {
 }
 
 impl OutboundClient {
-    /// A client without connections yet.
+    /// A client without connections yet, which uses the proxies that the environment names.
     #[must_use]
     pub fn new(settings: OutboundSettings, world: Arc<dyn World>) -> Arc<Self> {
-        let dns = DnsClient::system(Arc::clone(&world));
-        Arc::new(Self { settings, world, dns, origins: Mutex::default() })
+        Self::with_proxies(settings, Proxies::read(&|name| std::env::var(name).ok()), world)
     }
 
-    /// Sends a request to `base`; path and query of its URI are appended to the base's path. Redirects are not
-    /// followed.
+    pub(crate) fn with_proxies(
+        settings: OutboundSettings,
+        proxies: Proxies,
+        world: Arc<dyn World>,
+    ) -> Arc<Self> {
+        let dns = DnsClient::system(Arc::clone(&world));
+        let retry_memory = RetryMemory::default();
+        Arc::new(Self { settings, world, dns, proxies, retry_memory, origins: Mutex::default() })
+    }
+
+    /// Sends a request to `base`; path and query of its URI are appended to the base's path. Redirects are followed only if the
+    /// request has the extension [`Redirects`]. Its body is then held in memory.
     ///
     /// # Errors
     /// [`CallError`] when there is no response.
@@ -114,8 +139,68 @@ impl OutboundClient {
             strip_hop_by_hop(request.headers_mut());
             let mut outgoing = Outgoing::new(request).await;
             Target::Url(base.clone()).address(&mut outgoing)?;
-            any_instance(&self.shared(base, tls).instances(), &mut outgoing, timeouts, None).await
+            let service = self.shared(base, tls);
+            let instances = match outgoing.head.extensions.get::<NoProxy>() {
+                Some(NoProxy) => service.as_backend().instances(),
+                None => service.instances(),
+            };
+            let Some(&redirects) = outgoing.head.extensions.get::<Redirects>() else {
+                return any_instance(&instances, &mut outgoing, timeouts, None).await;
+            };
+            if !outgoing.upload.replayable() {
+                let upload = std::mem::replace(&mut outgoing.upload, Upload::Gone);
+                let content = body::collect(upload.into_body(), usize::MAX).await;
+                let content = content.map_err(|error| CallError::RequestBody(error.into()))?;
+                outgoing.upload = Upload::Whole(content);
+            }
+            let first = FirstHop { base, tls, instances: &instances, preferred: None };
+            self.send_following(redirects, first, &mut outgoing, timeouts).await
         })
+    }
+
+    /// `target` as a gateway's backend: it is reached without a proxy, and requests and redirects pass as they are.
+    #[must_use]
+    pub fn backend(&self, target: &Target) -> Target {
+        let mut endpoint = match target {
+            Target::App(_) => return target.clone(),
+            Target::Endpoint(endpoint) => HttpEndpoint::clone(endpoint),
+            Target::Url(base) => HttpEndpoint {
+                name: base.as_str().to_owned(),
+                base: base.clone(),
+                headers: Vec::new(),
+                tls: None,
+                own: None,
+            },
+        };
+        let own = endpoint.own.take();
+        let service = own.unwrap_or_else(|| self.shared(&endpoint.base, endpoint.tls.as_ref()));
+        endpoint.own = Some(Arc::clone(service.as_backend()));
+        Target::Endpoint(Arc::new(endpoint))
+    }
+
+    /// Makes connections to `base` for another HTTP/2 client.
+    #[must_use]
+    pub fn dialer(&self, base: &Base) -> Dialer {
+        let proxy = self.proxy_route(base);
+        let next = next_hop(base, proxy.as_deref());
+        let host = Host::new(next.host(), next.port(), self.settings.scope, None);
+        let address = Address::External {
+            host,
+            home: None,
+            server_name: base.host().to_owned(),
+            authority: base.authority().clone(),
+            proxy,
+        };
+        let timeout = self.settings.connect_timeout;
+        let connector = Connector::new(address, Protocol::Http2, Security::Plain, timeout);
+        Dialer { connector: Arc::new(connector), world: Arc::clone(&self.world) }
+    }
+
+    pub(crate) fn proxy_route(&self, base: &Base) -> Option<Arc<ProxyRoute>> {
+        match self.settings.scope {
+            AddressScope::Anywhere => self.proxies.route(base),
+            AddressScope::Public => None,
+        }
     }
 
     /// Creates the service `base` with its own connections. `name` identifies it in errors and policies.
@@ -128,7 +213,7 @@ impl OutboundClient {
         location: ServiceLocation<'_>,
         limits: ConnectionLimits,
     ) -> Arc<External> {
-        let context = (&self.settings, &self.dns, &self.world);
+        let context = (self, Reach::from(self.settings.scope));
         External::new(name, base, tls, location, limits, Protocol::Http1, context)
     }
 
@@ -140,7 +225,7 @@ impl OutboundClient {
         base: &Base,
         limits: ConnectionLimits,
     ) -> Arc<External> {
-        let context = (&self.settings, &self.dns, &self.world);
+        let context = (self, Reach::from(self.settings.scope));
         External::new(name, base, None, ServiceLocation::Url, limits, Protocol::Http2, context)
     }
 
@@ -154,8 +239,18 @@ impl OutboundClient {
 
     /// The service `base`, with the connections that all calls by URL to its origin share.
     pub(crate) fn shared(&self, base: &Base, tls: Option<&Arc<ClientTls>>) -> Arc<External> {
+        self.shared_within(self.settings.scope.into(), base, tls)
+    }
+
+    /// The same, at those of its addresses that are within `reach`.
+    pub(crate) fn shared_within(
+        &self,
+        reach: Reach,
+        base: &Base,
+        tls: Option<&Arc<ClientTls>>,
+    ) -> Arc<External> {
         let identity = tls.map_or(0, |tls| Arc::as_ptr(tls).addr());
-        let origin = Origin { root: base.root().to_owned(), tls: identity };
+        let origin = Origin { root: base.root().to_owned(), tls: identity, reach };
         let now = self.world.mono().0;
         let mut origins = self.origins.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = origins.get_mut(&origin) {
@@ -168,12 +263,14 @@ impl OutboundClient {
             let oldest = oldest.map(|(origin, _)| origin.clone());
             oldest.and_then(|origin| origins.remove(&origin));
         }
-        let external = self.external(
+        let external = External::new(
             base.root(),
             base,
             tls,
             ServiceLocation::Url,
             ConnectionLimits::default(),
+            Protocol::Http1,
+            (self, reach),
         );
         origins.insert(origin, KnownOrigin { external: Arc::clone(&external), used: now });
         external

@@ -22,6 +22,7 @@ use crate::{
     http_client::{Outgoing, Upload},
     invoke::{AccessQuery, Terms},
     marks,
+    redirects::is_redirected,
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
@@ -385,6 +386,8 @@ impl Invoker {
             Fetched::Failed(error) | Fetched::TimedOut(error) => Err(CallError::Shared(error)),
             Fetched::NotShared => {
                 let own = own.lock().unwrap_or_else(PoisonError::into_inner).take();
+                // The shared call follows redirects, which a call that is sent once does not.
+                let own = own.filter(|it| !(terms.is_sent_once && is_redirected(it)));
                 let mut response = match own {
                     Some(response) => response,
                     None => self.send(request, terms).await?,
@@ -540,6 +543,11 @@ impl CacheState {
         // A fault-injected response must not reach other callers, or outlive the fault.
         if is_fault_injected(&response) {
             return Err(response);
+        }
+        // The lifetime and the validators of another URL say nothing about this one.
+        if is_redirected(&response) {
+            let has_content = response.status() != StatusCode::NOT_MODIFIED;
+            return if has_content { Err(response) } else { Ok(Fetched::NotShared) };
         }
         if let Some(stored) = cached.filter(|_| response.status() == StatusCode::NOT_MODIFIED) {
             return Ok(match self.cache.confirm(&head, stored, response.headers(), times) {

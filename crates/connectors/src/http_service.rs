@@ -7,11 +7,11 @@ use crate::ConnectorContext;
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Response as HttpResponse,
-    StatusCode, Uri, header,
+    Uri, header,
 };
 use outrigger_bindings::{BindingError, Metadata, Output, Request, Response};
 use outrigger_calls::{
-    Base, Body, CallError, ClientTls, OutboundClient, OutboundSettings, Timeouts, body,
+    Base, Body, CallError, ClientTls, OutboundClient, OutboundSettings, Redirects, Timeouts, body,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_resources::{Issue, Settings, spellings};
@@ -19,8 +19,6 @@ use std::{fs, sync::Arc, time::Duration};
 
 /// Default limit of a response body.
 const RESPONSE_BYTES_MAX: usize = 100 * 1024 * 1024;
-/// Maximum number of redirects that are followed.
-const REDIRECTS_MAX: u32 = 10;
 /// Default of `Content-Type` and `Accept`.
 const JSON: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
 /// The headers that continue a trace; their names are metadata too.
@@ -90,38 +88,24 @@ impl HttpService {
             None | Some("") => self.url.clone(),
             Some(path) => with_path(&self.url, path),
         };
-        let (mut base, mut target) = address(&url).map_err(|error| invalid(error.to_string()))?;
-        let mut method = method(&request.operation);
+        let (base, target) = address(&url).map_err(|error| invalid(error.to_string()))?;
+        let method = method(&request.operation);
         let mut headers = self.headers(&request.metadata);
         let has_body = [Method::POST, Method::PUT, Method::PATCH].contains(&method);
-        let mut data = has_body.then_some(request.data);
-        if data.is_some() && !headers.contains_key(header::CONTENT_TYPE) {
+        if has_body && !headers.contains_key(header::CONTENT_TYPE) {
             headers.insert(header::CONTENT_TYPE, JSON);
         }
         let own = self.response_timeout.map(|time| Deadline::after(&*self.world, time));
         let due = own.map_or(due, |own| own.earliest(due));
-        let mut redirects = 0;
-        let response = loop {
-            let content = data.clone().map_or_else(body::empty, body::full);
-            let mut next = HttpRequest::new(content);
-            *next.method_mut() = method.clone();
-            *next.uri_mut() = target.clone();
-            *next.headers_mut() = headers.clone();
-            let timeouts = Timeouts::until(due).end_by(due);
-            let response = self.client.send(&base, self.tls.as_ref(), next, timeouts).await;
-            let response = response.map_err(|error| failed(&error))?;
-            redirects += 1;
-            let Some(other_location) = redirect(&response, &base, &target) else { break response };
-            if redirects > REDIRECTS_MAX {
-                return Err(BindingError::Failed(format!("more than {REDIRECTS_MAX} redirects")));
-            }
-            (base, target) = other_location;
-            let same = [StatusCode::TEMPORARY_REDIRECT, StatusCode::PERMANENT_REDIRECT];
-            if !same.contains(&response.status()) && method != Method::HEAD {
-                (method, data) = (Method::GET, None);
-                headers.remove(header::CONTENT_TYPE);
-            }
-        };
+        let mut sent =
+            HttpRequest::new(if has_body { body::full(request.data) } else { body::empty() });
+        *sent.method_mut() = method;
+        *sent.uri_mut() = target;
+        *sent.headers_mut() = headers;
+        sent.extensions_mut().insert(Redirects::SameHost);
+        let timeouts = Timeouts::until(due).end_by(due);
+        let response = self.client.send(&base, self.tls.as_ref(), sent, timeouts).await;
+        let response = response.map_err(|error| failed(&error))?;
         self.read(response, error_if_not_2xx).await
     }
 
@@ -234,32 +218,6 @@ fn address(url: &str) -> Result<(Base, Uri), CallError> {
     Ok((base, target))
 }
 
-/// The target of a redirect, if it is to be followed.
-fn redirect(response: &HttpResponse<Body>, base: &Base, target: &Uri) -> Option<(Base, Uri)> {
-    if !matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308) {
-        return None;
-    }
-    let location = response.headers().get(header::LOCATION)?.to_str().ok()?;
-    let (scheme, root) = (if base.https() { "https" } else { "http" }, base.as_str());
-    let url = if location.contains("://") {
-        location.to_owned()
-    } else if location.starts_with("//") {
-        format!("{scheme}:{location}")
-    } else if location.starts_with('/') {
-        format!("{root}{location}")
-    } else {
-        let folder = target.path().rsplit_once('/').map_or("", |(folder, _)| folder);
-        format!("{root}{folder}/{location}")
-    };
-    let (next, target) = address(&url).ok()?;
-    // Only the same origin gets the login of `base`: another port is another service.
-    if next.as_str() == root {
-        return Some((base.clone(), target));
-    }
-    let stays = next.host().eq_ignore_ascii_case(base.host());
-    (stays && (next.https() || !base.https())).then_some((next, target))
-}
-
 /// A header name in canonical case.
 fn canonical(name: &str) -> String {
     let part = |part: &str| {
@@ -313,9 +271,7 @@ fn a_path_goes_before_the_query_of_the_url() {
 
 #[cfg(test)]
 mod tests {
-    use super::{address, canonical, redirect};
-    use http::{Response, header};
-    use outrigger_calls::body;
+    use super::{address, canonical};
 
     #[test]
     fn urls_are_split_and_escaped() {
@@ -333,23 +289,5 @@ mod tests {
             assert!(address(wrong).is_err(), "{wrong}");
         }
         assert_eq!(canonical("content-type"), "Content-Type");
-    }
-
-    #[test]
-    fn redirects_stay_on_the_host() {
-        let (base, target) = address("https://a.example/x/y").unwrap();
-        let to = |location: &str| {
-            let response = Response::builder().status(302).header(header::LOCATION, location);
-            let found = redirect(&response.body(body::empty()).unwrap(), &base, &target);
-            found.map(|(base, target)| format!("{}{target}", base.as_str()))
-        };
-        assert_eq!(to("/z").as_deref(), Some("https://a.example/z"));
-        assert_eq!(to("z?q").as_deref(), Some("https://a.example/x/z?q"));
-        assert_eq!(to("https://a.example:8443/").as_deref(), Some("https://a.example:8443/"));
-        for other_location in
-            ["https://b.example/", "http://a.example/", "//b.example/", "ftp://a.example/"]
-        {
-            assert_eq!(to(other_location), None, "{other_location}");
-        }
     }
 }

@@ -4,7 +4,7 @@ use crate::CONNECT_WITHIN;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri};
 use outrigger_calls::{
-    Base, Body, CallError, ClientTls, OutboundClient, OutboundSettings, Timeouts, body,
+    Base, Body, CallError, ClientTls, OutboundClient, OutboundSettings, Redirects, Timeouts, body,
 };
 use outrigger_kernel::{Deadline, World};
 use std::{sync::Arc, time::Duration};
@@ -22,6 +22,8 @@ pub(crate) struct JsonService {
     world: Arc<dyn World>,
     /// The headers of every request.
     pub(crate) headers: HeaderMap,
+    /// Where a `GET` follows redirects to. A `POST` follows none.
+    pub(crate) redirects: Redirects,
 }
 
 impl JsonService {
@@ -38,7 +40,14 @@ impl JsonService {
             OutboundSettings { connect_timeout: CONNECT_WITHIN, ..OutboundSettings::default() };
         let client = OutboundClient::new(settings, Arc::clone(world));
         let base = Base::parse(url.trim_end_matches('/'))?;
-        Ok(Self { base, tls, client, world: Arc::clone(world), headers: HeaderMap::new() })
+        Ok(Self {
+            base,
+            tls,
+            client,
+            world: Arc::clone(world),
+            headers: HeaderMap::new(),
+            redirects: Redirects::AnyHost,
+        })
     }
 
     /// The URL of the service.
@@ -55,7 +64,9 @@ impl JsonService {
         target: &str,
         credentials: (HeaderName, &str),
     ) -> Result<(StatusCode, Bytes), String> {
-        self.send(Request::new(body::empty()), target, credentials).await
+        let mut request = Request::new(body::empty());
+        request.extensions_mut().insert(self.redirects);
+        self.send(request, target, credentials).await
     }
 
     /// Sends `POST target` with a URL-encoded form; otherwise as [`JsonService::get`].

@@ -6,7 +6,7 @@ use crate::{
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderName, HeaderValue, StatusCode};
-use outrigger_calls::ClientTls;
+use outrigger_calls::{ClientTls, Redirects};
 use outrigger_kernel::BoxFuture;
 use outrigger_resources::{Issue, Settings, json::Json};
 use outrigger_secrets::{Metadata, Secret, SecretError, SecretStore};
@@ -120,6 +120,8 @@ impl Vault {
             })?;
         // An agent or proxy with `require_request_header` answers only requests that have this.
         service.headers.insert("x-vault-request", HeaderValue::from_static("true"));
+        // A standby that does not forward requests names the active node.
+        service.redirects = Redirects::Cluster;
         Ok(Self { service, origin: context.origin(), token, engine, prefix, as_text })
     }
 

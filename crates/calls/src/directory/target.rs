@@ -83,6 +83,10 @@ impl Target {
             }
             Self::Url(base) => (base, None),
         };
+        if !own.is_some_and(|own| own.is_backend()) {
+            let agent = HeaderValue::from_static(crate::outbound::AGENT);
+            request.headers_mut().entry(http::header::USER_AGENT).or_insert(agent);
+        }
         if let Some(login) = &base.login {
             request
                 .headers_mut()
@@ -456,6 +460,10 @@ impl Base {
             HeaderValue::try_from(host_and_port).map_err(|_| bad("the host is not valid"))?;
         let path_start = root.len();
         Ok(Self { text: root + path, https, host, port, authority: value, path_start, login })
+    }
+
+    pub(crate) fn login(&self) -> Option<&HeaderValue> {
+        self.login.as_ref()
     }
 
     pub(crate) fn has_login(&self) -> bool {

@@ -1,8 +1,9 @@
 //! Connection establishment: name resolution, TCP or Unix socket, and TLS handshake.
 
 use super::{
+    ProxyRoute,
     host::Host,
-    stream::{CountedStream, Socket},
+    stream::{CountedStream, Socket, Transport},
     tls::Security,
 };
 use crate::{CallError, PeerApp, Phase};
@@ -41,6 +42,8 @@ pub(crate) enum Address {
         /// The name that its certificate must have.
         server_name: String,
         authority: HeaderValue,
+        /// With a proxy, `host` and `home` are the proxy's.
+        proxy: Option<Arc<ProxyRoute>>,
     },
 }
 
@@ -86,9 +89,13 @@ impl Connector {
             Address::Host(host) => host.to_string(),
             Address::Socket(path) => path.display().to_string(),
             Address::Tunnel(_) => "the relay to another host".to_owned(),
-            Address::External { authority, host, server_name, .. } => {
+            Address::External { authority, host, server_name, proxy, .. } => {
                 let name = String::from_utf8_lossy(authority.as_bytes()).into_owned();
-                if host.name() == server_name { name } else { format!("{name} at {host}") }
+                match proxy {
+                    _ if host.name() == server_name => name,
+                    Some(_) => format!("{name} through the proxy {host}"),
+                    None => format!("{name} at {host}"),
+                }
             }
         };
         let home = match &address {
@@ -129,7 +136,7 @@ impl Connector {
     pub(crate) async fn connect(&self, world: &Arc<dyn World>) -> Result<Connected, CallError> {
         let deadline = Deadline::after(&**world, self.timeout);
         let connected = within(&**world, deadline, async {
-            let connected = self.socket(world).await.map_err(|source| self.refused(source))?;
+            let connected = self.transport(world).await.map_err(|source| self.refused(source))?;
             let (socket, is_other_address) = connected;
             let (io, http2) = self.handshake(socket).await?;
             Ok(Connected { io, http2, is_other_address })
@@ -142,12 +149,40 @@ impl Connector {
     /// Connects and closes the connection, to see whether something listens.
     pub(crate) async fn probe(&self, world: &Arc<dyn World>) -> io::Result<()> {
         let deadline = Deadline::after(&**world, self.timeout);
-        let probed = within(&**world, deadline, self.socket(world)).await;
+        let probed = within(&**world, deadline, self.transport(world)).await;
         probed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(drop)
     }
 
-    fn refused(&self, source: io::Error) -> CallError {
+    pub(super) fn refused(&self, source: io::Error) -> CallError {
         CallError::Connect { target: self.name.clone(), source }
+    }
+
+    /// The proxy, if it forwards each request instead of opening a tunnel.
+    pub(super) fn forwarding_proxy(&self) -> Option<&ProxyRoute> {
+        match &self.address {
+            Address::External { proxy, .. }
+                if self.protocol == Protocol::Http1 && !self.secure() =>
+            {
+                proxy.as_deref()
+            }
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::socket`], and through the proxy if there is one.
+    pub(super) async fn transport(&self, world: &Arc<dyn World>) -> io::Result<(Transport, bool)> {
+        let Address::External { proxy: Some(route), .. } = &self.address else {
+            let (socket, is_other_address) = self.socket(world).await?;
+            return Ok((Either::Left(socket), is_other_address));
+        };
+        // Without a usable proxy, nothing is connected to.
+        route.proxy()?;
+        let (socket, is_other_address) = self.socket(world).await?;
+        let mut transport = Box::pin(route.open(socket)).await?;
+        if self.forwarding_proxy().is_none() {
+            route.tunnel(&mut transport).await?;
+        }
+        Ok((transport, is_other_address))
     }
 
     /// Opens the socket. Also returns whether it went to another address than the home address.
@@ -167,7 +202,7 @@ impl Connector {
     }
 
     /// Performs the TLS handshake, if TLS is used. Also returns whether the connection uses HTTP/2.
-    async fn handshake(&self, socket: Socket) -> Result<(CountedStream, bool), CallError> {
+    async fn handshake(&self, socket: Transport) -> Result<(CountedStream, bool), CallError> {
         let failed = |reason: String| CallError::Tls { target: self.name.clone(), reason };
         let known = self.protocol == Protocol::Http2;
         let Some(config) = self.tls_config().map_err(|error| failed(error.to_string()))? else {
@@ -190,7 +225,8 @@ impl Connector {
         if let Some(reason) = self.security.distrusted(chain).and_then(FutureExt::now_or_never) {
             return Err(failed(reason));
         }
-        if peer.is_some() {
+        // An external service may speak HTTP/1.1, in which the server never sends first.
+        if peer.is_some() && !matches!(self.address, Address::External { .. }) {
             // The client's handshake completes before the peer has verified the client certificate. Wait for the peer's
             // first bytes, so that a rejection fails the call before any of the request is sent.
             let received = stream.fill_buf().await.map(|bytes| !bytes.is_empty());
@@ -251,6 +287,7 @@ mod tests {
             home: None,
             server_name: "localhost".to_owned(),
             authority: HeaderValue::from_static("localhost"),
+            proxy: None,
         };
         let timeout = Duration::from_secs(5);
         let connector = Connector::new(address, Protocol::Http1, Security::Plain, timeout);

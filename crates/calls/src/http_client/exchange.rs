@@ -19,6 +19,7 @@ use super::{
     http2::{self, Http2Connection},
     idle_timeout::{IdleTimeout, with_idle_timeout},
     pool::{Connection, Pool},
+    proxy_route::ProxyError,
 };
 use crate::{Body, BoxError, CallError, Phase, Timeouts, body, marks};
 use http::{
@@ -73,6 +74,13 @@ impl Pool {
                     }
                 };
                 match result {
+                    Ok(response)
+                        if response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
+                            && self.forwarding_proxy().is_some() =>
+                    {
+                        let source = io::Error::other(ProxyError::Login);
+                        return Err(CallError::Connect { target: self.name().to_owned(), source });
+                    }
                     Ok(response) => return Ok(response),
                     Err(Next::Fail(error)) => return Err(error),
                     Err(Next::Retry) => fresh = true,
@@ -171,6 +179,9 @@ impl Pool {
         }
         correct_length(headers, length);
         join_cookies(headers);
+        if let Some(proxy) = self.forwarding_proxy() {
+            proxy.address(&mut request, self.authority());
+        }
         request
     }
 

@@ -23,11 +23,29 @@ use std::{
 };
 use tokio::net::TcpStream;
 
+/// The addresses that may be connected to, from most to fewest. They are checked after name resolution.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Reach {
+    Anywhere,
+    /// For where another machine redirects to: not the runtime's own API, and not a cloud's metadata service.
+    NotLocal,
+    Public,
+}
+
+impl From<AddressScope> for Reach {
+    fn from(scope: AddressScope) -> Self {
+        match scope {
+            AddressScope::Anywhere => Self::Anywhere,
+            AddressScope::Public => Self::Public,
+        }
+    }
+}
+
 /// A host and a port there.
 pub(crate) struct Host {
     name: String,
     port: u16,
-    scope: AddressScope,
+    scope: Reach,
     /// Resolves the name; with `None` the system resolver does, for each connection.
     dns: Option<DnsClient>,
     /// The cached addresses, after the first lookup.
@@ -41,11 +59,19 @@ impl Host {
     pub(crate) fn new(
         name: &str,
         port: u16,
-        scope: AddressScope,
+        scope: impl Into<Reach>,
         dns: Option<DnsClient>,
     ) -> Arc<Self> {
         let (known, order, choices) = (OnceLock::new(), Mutex::default(), AtomicU64::new(0));
-        Arc::new(Self { name: name.to_owned(), port, scope, dns, known, order, choices })
+        Arc::new(Self {
+            name: name.to_owned(),
+            port,
+            scope: scope.into(),
+            dns,
+            known,
+            order,
+            choices,
+        })
     }
 
     /// The host of an app or peer runtime: any address is allowed, and the system resolver is used.
@@ -67,9 +93,13 @@ impl Host {
         world: &Arc<dyn World>,
     ) -> io::Result<(TcpStream, bool)> {
         let mut addresses = self.resolve(timeout, world).await?;
+        let exists = !addresses.is_empty();
         addresses.retain(|address| self.is_in_scope(*address));
-        if addresses.is_empty() && self.scope == AddressScope::Public {
-            let reason = "its address is not one of the public internet";
+        if exists && addresses.is_empty() {
+            let reason = match self.scope {
+                Reach::NotLocal => "a redirect may not lead to a loopback or link-local address",
+                _ => "its address is not one of the public internet",
+            };
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
         let own = home.and_then(OnceLock::get).copied();
@@ -135,7 +165,11 @@ impl Host {
     }
 
     fn is_in_scope(&self, address: SocketAddr) -> bool {
-        self.scope == AddressScope::Anywhere || is_public(address.ip())
+        match self.scope {
+            Reach::Anywhere => true,
+            Reach::NotLocal => !is_local(address.ip()),
+            Reach::Public => is_public(address.ip()),
+        }
     }
 
     fn order(&self) -> MutexGuard<'_, AddressOrder> {
@@ -201,8 +235,25 @@ fn prepare(socket: TcpStream) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
+/// Whether `host` stands for this machine or its link, as far as that shows without a lookup.
+pub(crate) fn is_local_host(host: &str) -> bool {
+    let last_label = host.rsplit('.').next().unwrap_or(host);
+    last_label.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_local)
+}
+
+fn is_local(address: IpAddr) -> bool {
+    /// Over IPv6, AWS has its metadata services under this prefix instead of link-local addresses.
+    const AWS_LOCAL: [u16; 2] = [0xfd00, 0xec2];
+    let address = address.to_canonical();
+    let is_on_link = match address {
+        IpAddr::V4(v4) => v4.is_link_local(),
+        IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.segments().starts_with(&AWS_LOCAL),
+    };
+    is_on_link || address.is_loopback() || address.is_unspecified()
+}
+
 /// Whether an address is one that can be reached from anywhere on the internet.
-fn is_public(address: IpAddr) -> bool {
+pub(crate) fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => {
             let [a, b, c, _] = v4.octets();

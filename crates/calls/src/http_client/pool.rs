@@ -1,6 +1,7 @@
 //! The connection pool of one address: connections in use, idle ones, and when a new one is made.
 
 use super::{
+    ProxyRoute,
     address_order::LAST_FOR,
     admission::{Admission, Permit},
     connector::{Address, Connected, Connector, Protocol},
@@ -170,6 +171,10 @@ impl Pool {
 
     pub(super) fn authority(&self) -> &HeaderValue {
         &self.authority
+    }
+
+    pub(super) fn forwarding_proxy(&self) -> Option<&ProxyRoute> {
+        self.connector.forwarding_proxy()
     }
 
     pub(super) fn is_secure(&self) -> bool {

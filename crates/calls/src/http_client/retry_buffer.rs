@@ -48,6 +48,10 @@ impl Spare {
         Self { request: Outgoing { head, upload, budget: request.budget, info }, recording }
     }
 
+    pub(crate) fn head(&self) -> &http::request::Parts {
+        &self.request.head
+    }
+
     /// The request as it was. Its body is [`Upload::Gone`] if more was sent than could be kept.
     pub(crate) fn restore(self) -> Outgoing {
         match self.recording {

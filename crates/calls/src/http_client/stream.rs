@@ -67,7 +67,10 @@ impl Traffic {
 
 pub(crate) type Socket = Either<TcpStream, UnixStream>;
 
-type Stream = Either<Socket, Box<TlsStream<Socket>>>;
+/// What leads to the server: a socket, or TLS with a proxy.
+pub(crate) type Transport = Either<Socket, Box<TlsStream<Socket>>>;
+
+type Stream = Either<Transport, Box<TlsStream<Transport>>>;
 
 /// A connection.
 #[derive(Debug)]
@@ -80,12 +83,12 @@ pub(crate) struct CountedStream {
 }
 
 impl CountedStream {
-    pub(crate) fn plain(socket: Socket) -> Self {
+    pub(crate) fn plain(socket: Transport) -> Self {
         let (stream, security) = (Either::Left(socket), Security::Plain);
         Self { stream, security, traffic: Arc::default(), closed: None }
     }
 
-    pub(crate) fn tls(stream: TlsStream<Socket>, security: Security) -> Self {
+    pub(crate) fn tls(stream: TlsStream<Transport>, security: Security) -> Self {
         let stream = Either::Right(Box::new(stream));
         Self { stream, security, traffic: Arc::default(), closed: None }
     }
@@ -107,7 +110,7 @@ impl CountedStream {
     /// Fails if the peer has closed the connection, or has sent data on an idle plain connection: such data (a 408, for
     /// instance) is not the response to the request about to be sent. Under TLS, data may be session tickets.
     fn still_idle(&self) -> io::Result<()> {
-        let plain = matches!(self.stream, Either::Left(_));
+        let plain = matches!(self.stream, Either::Left(Either::Left(_)));
         let mut byte = [MaybeUninit::uninit()];
         let seen = match self.socket() {
             Either::Left(tcp) => socket2::SockRef::from(tcp).peek(&mut byte),
@@ -123,7 +126,11 @@ impl CountedStream {
     }
 
     fn socket(&self) -> &Socket {
-        match &self.stream {
+        let transport = match &self.stream {
+            Either::Left(transport) => transport,
+            Either::Right(stream) => stream.get_ref().0,
+        };
+        match transport {
             Either::Left(socket) => socket,
             Either::Right(stream) => stream.get_ref().0,
         }

@@ -3,9 +3,10 @@
 //! One cryptography provider for the whole runtime, named here and never looked up from process-wide state, so that no
 //! other library's choice can change it.
 
+use super::Trust;
 use outrigger_kernel::BoxFuture;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    ClientConfig, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
@@ -20,6 +21,8 @@ pub struct ClientTls {
     config: ClientConfig,
     peer: Option<ServerName<'static>>,
     distrust: Option<Arc<Distrust>>,
+    /// The same without the client certificate and the server name, if it has either.
+    anonymous: Option<Arc<Self>>,
 }
 
 /// Given a server's certificate chain, waits until that server is no longer trusted, and says why.
@@ -58,13 +61,11 @@ impl ClientTls {
         certificate: Option<&[u8]>,
         private_key: Option<&[u8]>,
     ) -> Result<Arc<Self>, BadTls> {
-        let roots = match root_ca {
-            Some(pem) => Arc::new(roots_from_pem(pem)?),
-            None => system_roots()?,
-        };
-        let config = builder()?.with_root_certificates(roots);
+        let trust = root_ca.map_or_else(Trust::system, Trust::from_pem)?;
+        let anonymous = Arc::new(Self::of(Arc::clone(&trust).config()?));
+        let config = builder()?.dangerous().with_custom_certificate_verifier(trust);
         let config = match (certificate, private_key) {
-            (None, None) => config.with_no_client_auth(),
+            (None, None) => return Ok(anonymous),
             (Some(certificate), Some(key)) => {
                 let chain = certificates(certificate).map_err(BadTls::Certificate)?;
                 let key = PrivateKeyDer::from_pem_slice(key);
@@ -74,7 +75,22 @@ impl ClientTls {
             }
             _ => return Err(BadTls::Half),
         };
-        Ok(Arc::new(Self { config, peer: None, distrust: None }))
+        Ok(Arc::new(Self { anonymous: Some(anonymous), ..Self::of(config) }))
+    }
+
+    fn of(config: ClientConfig) -> Self {
+        Self { config, peer: None, distrust: None, anonymous: None }
+    }
+
+    /// The configuration for a client of another protocol than HTTP.
+    #[must_use]
+    pub fn config(&self) -> ClientConfig {
+        self.config.clone()
+    }
+
+    /// The same for another host.
+    pub(crate) fn anonymous(self: &Arc<Self>) -> &Arc<Self> {
+        self.anonymous.as_ref().unwrap_or(self)
     }
 
     /// Accepts any server certificate. `peer` is the server name (SNI), if it differs from the address.
@@ -82,7 +98,7 @@ impl ClientTls {
     /// # Errors
     /// As [`ClientTls::with_server_name`].
     pub fn unchecked(peer: Option<&str>) -> Result<Arc<Self>, BadTls> {
-        let tls = Arc::new(Self { config: unchecked()?, peer: None, distrust: None });
+        let tls = Arc::new(Self::of(unchecked()?));
         peer.map_or(Ok(Arc::clone(&tls)), |peer| tls.with_server_name(peer))
     }
 
@@ -91,7 +107,9 @@ impl ClientTls {
     /// # Errors
     /// [`BadTls`] when `name` is not a valid server name.
     pub fn with_server_name(&self, name: &str) -> Result<Arc<Self>, BadTls> {
-        Self::mutual(self.config.clone(), name)
+        let peer = Self::mutual(self.config(), name)?.peer.clone();
+        let anonymous = self.anonymous.clone().unwrap_or_else(|| Arc::new(Self::of(self.config())));
+        Ok(Arc::new(Self { peer, anonymous: Some(anonymous), ..Self::of(self.config()) }))
     }
 
     /// Mutual TLS as `config` describes, for a runtime of another host. Its server name is `name`, whatever its
@@ -102,7 +120,7 @@ impl ClientTls {
     pub fn mutual(config: ClientConfig, name: &str) -> Result<Arc<Self>, BadTls> {
         let peer = ServerName::try_from(name.to_owned());
         let peer = peer.map_err(|_| BadTls::Name(name.to_owned()))?;
-        Ok(Arc::new(Self { config, peer: Some(peer), distrust: None }))
+        Ok(Arc::new(Self { peer: Some(peer), ..Self::of(config) }))
     }
 
     /// A copy whose HTTP/2 connections are closed when the future that `distrust` makes of the server's certificate chain ends,
@@ -117,6 +135,7 @@ impl ClientTls {
             config: self.config.clone(),
             peer: self.peer.clone(),
             distrust: Some(distrust),
+            anonymous: self.anonymous.clone(),
         })
     }
 }
@@ -162,55 +181,30 @@ impl Security {
             Self::Plain => return Ok(None),
             Self::Unchecked => unchecked()?,
             Self::Checked(Some(tls)) => tls.config.clone(),
-            Self::Checked(None) => {
-                builder()?.with_root_certificates(system_roots()?).with_no_client_auth()
-            }
+            Self::Checked(None) => Trust::system()?.config()?,
         };
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         Ok(Some(Arc::new(config)))
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     Arc::clone(PROVIDER.get_or_init(|| Arc::new(aws_lc_rs::default_provider())))
 }
 
-fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, BadTls> {
+pub(super) fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, BadTls>
+{
     // Fails only for a provider without cipher suites, which ours is not.
     ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| BadTls::NoRoots(error.to_string()))
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let read = read.map_err(|error| error.to_string())?;
     if read.is_empty() { Err("the PEM data contains no certificate".to_owned()) } else { Ok(read) }
-}
-
-fn roots_from_pem(pem: &[u8]) -> Result<RootCertStore, BadTls> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(pem).map_err(BadTls::RootCa)? {
-        roots.add(certificate).map_err(|error| BadTls::RootCa(error.to_string()))?;
-    }
-    Ok(roots)
-}
-
-/// The system's roots, loaded once: that takes several milliseconds, and they rarely change while a process runs.
-fn system_roots() -> Result<Arc<RootCertStore>, BadTls> {
-    static ROOTS: OnceLock<Result<Arc<RootCertStore>, String>> = OnceLock::new();
-    let roots = ROOTS.get_or_init(|| {
-        let found = rustls_native_certs::load_native_certs();
-        let mut roots = RootCertStore::empty();
-        let (added, _unreadable) = roots.add_parsable_certificates(found.certs);
-        if added > 0 {
-            return Ok(Arc::new(roots));
-        }
-        let reasons: Vec<String> = found.errors.iter().map(ToString::to_string).collect();
-        Err(reasons.join(", "))
-    });
-    roots.clone().map_err(BadTls::NoRoots)
 }
 
 fn unchecked() -> Result<ClientConfig, BadTls> {

@@ -12,6 +12,7 @@
 //! | no instance is reached, or none is there any more | the same, and the caller has time: the app may be starting again | all instances that there are after a pause |
 //! | the policy counts the outcome as a failure | its body is in memory, and it is idempotent or was not sent | as the policy balances |
 //! | all of this failed (`fallback.rs`) | the same | another target |
+//! | an endpoint responds with 307 or 308 (`redirects/`) | its body is still there | where the response says |
 //!
 //! Each attempt after the first looks up the target's instances again: an app that restarts comes back as another one.
 //!
@@ -27,13 +28,14 @@ use super::{
     response::busy_until_end,
 };
 use crate::{
-    Body, CallError, Instances, Target, Timeouts,
+    Body, CallError, External, Instances, Redirects, Target, Timeouts,
     directory::{Requirements, key},
     fault_injection,
     http_client::{NEVER, Outgoing, Upload, is_grpc},
     identity,
-    marks::{SESSION, SessionInstance},
+    marks::{REDIRECTS, SESSION, SessionInstance, UPGRADE},
     peers::CallInfo,
+    redirects::FirstHop,
 };
 use http::{Method, Response};
 use outrigger_kernel::{Deadline, Mono, World};
@@ -248,7 +250,18 @@ impl Invoker {
             }
             _ => instances,
         };
-        let result = any_instance(instances, request, terms.timeouts, first).await;
+        let is_manual = matches!(terms.target, Target::Endpoint(_))
+            && request.headers_mut().remove(REDIRECTS).is_some_and(|mode| mode == "manual");
+        let result = match terms.target {
+            Target::Endpoint(endpoint)
+                if !is_manual && follows_redirects(external, request, terms) =>
+            {
+                let tls = endpoint.tls.as_ref();
+                let hop = FirstHop { base: &endpoint.base, tls, instances, preferred: first };
+                self.outbound.send_following(Redirects::AnyHost, hop, request, terms.timeouts).await
+            }
+            _ => any_instance(instances, request, terms.timeouts, first).await,
+        };
         if let (Some(external), Err(CallError::Connect { .. })) = (external, &result) {
             external.refresh_soon();
         }
@@ -326,6 +339,14 @@ impl Invoker {
             Target::Url(base) => self.outbound.shared(base, None).instances(),
         }
     }
+}
+
+/// Whether a call of an endpoint follows redirects. A caller that has to know the outcome of each attempt must not take a page
+/// that it was sent to, such as a login, for success.
+fn follows_redirects(own: Option<&Arc<External>>, request: &Outgoing, terms: &Terms<'_>) -> bool {
+    let headers = &request.head.headers;
+    let is_backend = own.is_some_and(|own| own.is_backend());
+    !(is_backend || terms.is_sent_once || is_grpc(headers) || headers.contains_key(UPGRADE))
 }
 
 /// The timeouts that an attempt still needs under a policy. The policy enforces deadline and timeout itself, so more

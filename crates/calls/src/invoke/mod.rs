@@ -28,6 +28,7 @@ mod watched;
 pub use access::{AccessList, Caller, Over, Refusal};
 pub use attempt_log::AttemptLog;
 pub(crate) use attempts::{Terms, any_instance};
+pub(crate) use balancing::Preferred;
 pub use balancing::StickyBy;
 pub(crate) use balancing::name as instance_name;
 pub(crate) use gate::Admitted;

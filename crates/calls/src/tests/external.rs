@@ -21,20 +21,21 @@ use std::{convert::Infallible, sync::Arc};
 use tokio_rustls::TlsAcceptor;
 
 /// A certificate authority, with a server and a client certificate that it has signed.
-struct Pki {
+pub(super) struct Pki {
     root: String,
     server: (String, String),
     client: (String, String),
 }
 
 impl Pki {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let issue = |name: &str| {
             let key = KeyPair::generate().unwrap();
-            let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
+            let params =
+                CertificateParams::new(vec![name.to_owned(), "shop.test".to_owned()]).unwrap();
             (params.signed_by(&key, &issuer).unwrap().pem(), key.serialize_pem())
         };
         Self { server: issue("localhost"), client: issue("client"), root: issuer.pem() }
@@ -61,7 +62,12 @@ impl Pki {
     }
 
     /// A server that responds with the protocol and the name that the client used.
-    async fn server(&self, world: &Arc<SimWorld>, ask_client: bool, protocols: &[&str]) -> Server {
+    pub(super) async fn server(
+        &self,
+        world: &Arc<SimWorld>,
+        ask_client: bool,
+        protocols: &[&str],
+    ) -> Server {
         let (acceptor, spawner) = (self.acceptor(ask_client, protocols), Spawner(world.clone()));
         Server::raw(world, move |socket, _| {
             let (acceptor, spawner) = (acceptor.clone(), spawner.clone());
@@ -94,7 +100,7 @@ impl Pki {
         .await
     }
 
-    fn trusting(&self) -> Arc<ClientTls> {
+    pub(super) fn trusting(&self) -> Arc<ClientTls> {
         ClientTls::from_pem(Some(self.root.as_bytes()), None, None).unwrap()
     }
 }
@@ -183,7 +189,38 @@ async fn a_client_certificate_is_shown_and_not_shared_between_identities() {
 }
 
 #[tokio::test]
-async fn redirects_are_not_followed() {
+async fn another_server_name_works_with_a_server_that_waits_for_the_request() {
+    let world = SimWorld::new(1);
+    let pki = Pki::new();
+    let server = pki.server(&world, false, &["http/1.1"]).await;
+    let client = OutboundClient::new(OutboundSettings::default(), world.clone());
+    let tls = pki.trusting().with_server_name("shop.test").unwrap();
+    let there = base(&server, "127.0.0.1", "");
+    client.send(&there, Some(&tls), get("/"), within_long(&world)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_certificate_does_not_follow_a_redirect_to_another_host() {
+    let world = SimWorld::new(1);
+    let pki = Pki::new();
+    let guarded = pki.server(&world, true, &["http/1.1"]).await;
+    let first = super::redirects::service(&world).await;
+    let client = OutboundClient::new(OutboundSettings::default(), world.clone());
+    let [root, certificate, key] =
+        [&pki.root, &pki.client.0, &pki.client.1].map(|it| Some(it.as_bytes()));
+    let tls = ClientTls::from_pem(root, certificate, key).unwrap();
+    for (host, is_shown) in [("localhost", true), ("127.0.0.1", false)] {
+        let there = Base::parse(&format!("http://{host}:{}", first.address.port())).unwrap();
+        let mut request = get(&format!("/302?https://localhost:{}/", guarded.address.port()));
+        request.extensions_mut().insert(crate::Redirects::AnyHost);
+        let result = client.send(&there, Some(&tls), request, within_long(&world)).await;
+        assert_eq!(result.is_ok_and(|it| it.status() == 200), is_shown, "{host}");
+    }
+    assert_eq!(guarded.accepted(), 2);
+}
+
+#[tokio::test]
+async fn redirects_are_not_followed_unless_asked_for() {
     let world = SimWorld::new(1);
     let server = Server::http1(&world, |_request| async {
         let answer = Response::builder().status(307).header("location", "http://127.0.0.1:1/");

@@ -20,6 +20,8 @@ mod lookup;
 mod peers;
 mod policies;
 mod pools;
+mod proxies;
+mod redirects;
 mod standing;
 
 /// Headers from pairs; a name may occur more than once.

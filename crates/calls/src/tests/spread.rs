@@ -2,9 +2,8 @@
 
 use super::servers::{Server, invocation, soon, text, within_long};
 use crate::{
-    Base, Body, CallError, CallOptions, CallPolicy, CanonicalPath, ConnectionLimits, External,
-    HttpEndpoint, Invocation, Invoker, OutboundClient, OutboundSettings, ServiceLocation, Target,
-    body,
+    Base, Body, CallError, CallOptions, CallPolicy, CanonicalPath, ConnectionLimits, HttpEndpoint,
+    Invocation, Invoker, OutboundClient, OutboundSettings, ServiceLocation, Target, body,
     discovery::{
         DnsClient, DnsSettings,
         tests::dns_server::{A, SRV, Server as DnsServer, Zone, srv},
@@ -48,12 +47,15 @@ impl Fixture {
         location: ServiceLocation<'_>,
     ) -> Self {
         let own: Arc<dyn World> = Arc::clone(world) as _;
-        let settings = OutboundSettings::default();
+        let mut client = OutboundClient::with_proxies(
+            OutboundSettings::default(),
+            crate::http_client::Proxies::of(&[]),
+            Arc::clone(&own),
+        );
+        Arc::get_mut(&mut client).unwrap().dns = dns.clone();
         let base = Base::parse(&format!("http://shop.example:{port}")).unwrap();
         let limits = ConnectionLimits::default();
-        let protocol = crate::http_client::Protocol::Http1;
-        let external =
-            External::new("shop", &base, None, location, limits, protocol, (&settings, dns, &own));
+        let external = client.external("shop", &base, None, location, limits);
         let endpoint = HttpEndpoint {
             name: "shop".to_owned(),
             base,
@@ -61,7 +63,7 @@ impl Fixture {
             tls: None,
             own: Some(external),
         };
-        let invoker = Invoker::new(OutboundClient::new(settings, Arc::clone(&own)), own);
+        let invoker = Invoker::new(client, own);
         Self { world: Arc::clone(world), invoker, target: Target::Endpoint(Arc::new(endpoint)) }
     }
 

@@ -2,10 +2,12 @@
 
 use crate::{CONNECT_WITHIN, ConnectorContext};
 use aws_lc_rs::digest::{SHA256, digest};
+use outrigger_calls::{BadTls, Trust};
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::{Issue, Settings, type_catalog};
 use outrigger_state::{ApplyError, StoreStatus};
+use rustls::{ClientConfig, pki_types::ServerName};
 use scylla::{
     client::{
         execution_profile::ExecutionProfile, session::Session, session_builder::SessionBuilder,
@@ -84,10 +86,8 @@ impl Cluster {
             "port" => port.map(|port| port.to_string()),
             _ => None,
         };
-        let hosts: Vec<_> = type_catalog::addresses_in("state.cassandra", &setting)
-            .iter()
-            .map(ToString::to_string)
-            .collect();
+        let addresses = type_catalog::addresses_in("state.cassandra", &setting);
+        let hosts: Vec<_> = addresses.iter().map(ToString::to_string).collect();
         let identifier = |name, default| match settings.text(name).map_or(default, str::trim) {
             text if text.bytes().all(|it| it.is_ascii_alphanumeric() || b"_\"".contains(&it)) => {
                 Ok(text.to_owned())
@@ -116,10 +116,9 @@ impl Cluster {
             builder = builder.prefer_datacenter(name.to_owned());
         }
         if settings.switch("enableHostVerification")? == Some(true) {
-            builder = builder
-                .tls_context(Some(tls().map_err(|why| {
-                    settings.unusable("enableHostVerification", &why.to_string())
-                })?));
+            let tls = tls(addresses.into_iter().map(|address| address.host))
+                .map_err(|why| settings.unusable("enableHostVerification", &why.to_string()))?;
+            builder = builder.tls_context(Some(tls));
         }
         let level = settings.text("consistency").map_or(Some(Level::All), level);
         Ok(Self {
@@ -253,12 +252,10 @@ async fn prepare(
     Ok(statement)
 }
 
-/// TLS that trusts the authorities of the system.
-fn tls() -> Result<Arc<rustls::ClientConfig>, rustls::Error> {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
+/// TLS that trusts the authorities of the system. The driver knows a node only by its address, so a certificate for one of the
+/// names among `hosts` is accepted too.
+fn tls(hosts: impl Iterator<Item = String>) -> Result<Arc<ClientConfig>, BadTls> {
+    let names = hosts.filter_map(|host| ServerName::try_from(host).ok());
+    let names = names.filter(|name| matches!(name, ServerName::DnsName(_))).collect();
+    Trust::system_now()?.or_names(names).config().map(Arc::new)
 }

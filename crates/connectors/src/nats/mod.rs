@@ -9,6 +9,7 @@ mod pubsub;
 mod pull_size;
 mod reader;
 mod server;
+mod tls;
 mod unsettled;
 
 pub(crate) use pubsub::JetStream;

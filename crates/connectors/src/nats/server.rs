@@ -1,6 +1,6 @@
 //! The lazy connection to a NATS server or cluster. The client library reconnects by itself.
 
-use super::permissions::Permissions;
+use super::{permissions::Permissions, tls};
 use crate::{CONNECT_WITHIN, ConnectorContext};
 use async_nats::{
     Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerAddr,
@@ -97,10 +97,8 @@ impl NatsServer {
         } else if let Some(token) = settings.text("token") {
             options = options.token(token.to_owned());
         }
-        if let Some((certificate, key)) = pair("tls_client_cert", "tls_client_key")? {
-            options =
-                options.add_client_certificate(certificate.into(), key.into()).require_tls(true);
-        }
+        options = tls::configure(options, pair("tls_client_cert", "tls_client_key")?)
+            .map_err(|why| settings.unusable("natsURL", &why.to_string()))?;
         let name = settings
             .text("name")
             .map_or_else(|| format!("outrigger - {}", context.app_id), str::to_owned);

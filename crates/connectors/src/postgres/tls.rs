@@ -1,13 +1,10 @@
 //! Verification of the server's certificate, by the levels of libpq's `sslmode`.
 
+use outrigger_calls::Trust;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
     SupportedProtocolVersion,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{
         CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature,
         verify_tls13_signature,
@@ -16,7 +13,6 @@ use rustls::{
         CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
         pem::PemObject,
     },
-    server::ParsedCertificate,
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
@@ -67,18 +63,12 @@ pub(super) fn config(
     files: &Files,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ClientConfig, String> {
-    let (provider, mut named) = (Arc::new(aws_lc_rs::default_provider()), Vec::new());
-    let chain = match check {
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let trust = match check {
         Check::Nothing => None,
-        Check::Authority | Check::Name => {
-            let roots;
-            (roots, named) = authorities(files.authorities.as_deref())?;
-            let verifier =
-                WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
-            Some(verifier.build().map_err(|error| error.to_string())?)
-        }
+        Check::Authority | Check::Name => Some(authorities(files.authorities.as_deref())?),
     };
-    let verifier = Verifier { chain, named, check, provider: Arc::clone(&provider) };
+    let verifier = Verifier { trust, check, provider: Arc::clone(&provider) };
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions)
         .map_err(|error| error.to_string())?
@@ -104,14 +94,10 @@ pub(super) fn config(
     }
 }
 
-/// The authorities in a file or text, and their certificates; else those of the system, without certificates.
-fn authorities(
-    named: Option<&str>,
-) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
-    let mut roots = RootCertStore::empty();
+/// The authorities in a file or text; else those of the system.
+fn authorities(named: Option<&str>) -> Result<Arc<Trust>, String> {
     let Some(named) = named.filter(|named| *named != SYSTEM) else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        return Ok((roots, Vec::new()));
+        return Trust::system_now().map_err(|error| error.to_string());
     };
     let read: Result<Vec<_>, _> = if named.contains("-----BEGIN") {
         CertificateDer::pem_slice_iter(named.as_bytes()).collect()
@@ -121,25 +107,12 @@ fn authorities(
     // Inline PEM text is not quoted in errors: it may be long.
     let place = if named.contains('\n') { "the certificate" } else { named };
     let read = read.map_err(|error| format!("{place}: {error}"))?;
-    let (added, _) = roots.add_parsable_certificates(read.clone());
-    if added == 0 {
-        return Err(format!("{place} holds no certificate in PEM form"));
-    }
-    Ok((roots, read))
-}
-
-fn is_valid_at(certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-    x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, read)| {
-        let period = read.validity().not_before.timestamp()..=read.validity().not_after.timestamp();
-        i64::try_from(now.as_secs()).is_ok_and(|now| period.contains(&now))
-    })
+    Trust::new(read).map_err(|_| format!("{place} holds no certificate in PEM form"))
 }
 
 #[derive(Debug)]
 struct Verifier {
-    chain: Option<Arc<WebPkiServerVerifier>>,
-    /// The certificates that the component names as trusted.
-    named: Vec<CertificateDer<'static>>,
+    trust: Option<Arc<Trust>>,
     check: Check,
     provider: Arc<CryptoProvider>,
 }
@@ -189,15 +162,8 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
-        // `openssl req -x509` marks a self-signed certificate as an authority, which the library refuses for a server.
-        let outcome = if self.named.contains(own) && is_valid_at(own, now) {
-            verify_server_name(&ParsedCertificate::try_from(own)?, name)
-                .map(|()| ServerCertVerified::assertion())
-        } else {
-            chain.verify_server_cert(own, others, name, ocsp, now)
-        };
-        match outcome {
+        let Some(trust) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
+        match trust.verify_server_cert(own, others, name, ocsp, now) {
             // The name is checked last, so the chain is valid.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },

@@ -77,10 +77,11 @@ impl Alternates for MarkedTargets<'_> {
         deadline: Deadline,
     ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>> {
         let finding = self.0.find(name, headers, deadline);
-        Box::pin(async {
+        Box::pin(async move {
             let found = finding.await?;
             Ok(Alternate {
                 edits: from_outside(found.edits, matches!(found.target, Target::App(_))),
+                target: self.0.host.invoker.outbound().backend(&found.target),
                 ..found
             })
         })
@@ -140,11 +141,13 @@ impl<'a> OutsideCall<'a> {
             ObservedCall::begin(host, trace, backend, (method.as_str(), self.operation));
         let mut callee = callee.inspect_err(|error| observed.unresolved(error))?;
         callee.has_deadline = self.timeouts.deadline().is_some();
+        let target = host.invoker.outbound().backend(&callee.target);
         let (targets, defaults) = (
             MarkedTargets(FallbackTargets { host, trace, is_grpc }),
             invocation(host, trace, &callee, path, None),
         );
         let call = Invocation {
+            target: &target,
             method: method.clone(),
             query: self.query,
             headers: self.headers,

@@ -3,7 +3,7 @@
 use super::MiddlewareContext;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
-use outrigger_calls::{ServiceUrl, body};
+use outrigger_calls::{Redirects, ServiceUrl, body};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
@@ -23,6 +23,9 @@ pub(super) async fn send(
     content: Bytes,
 ) -> Result<Response<Bytes>, String> {
     let mut request = Request::new(body::full(content));
+    if method == Method::GET {
+        request.extensions_mut().insert(Redirects::AnyHost);
+    }
     *request.method_mut() = method;
     *request.headers_mut() = headers;
     let response = url.ask(&context.outbound, &*context.world, request, TIMEOUT).await;

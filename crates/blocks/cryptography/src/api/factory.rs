@@ -4,7 +4,7 @@ use super::CryptoComponent;
 use crate::{Fetch, KeyFolder, KeySet, Keys};
 use bytes::Bytes;
 use http::{Request, StatusCode};
-use outrigger_calls::{Invoker, ServiceUrl, body};
+use outrigger_calls::{Invoker, Redirects, ServiceUrl, body};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_resources::{Component, ComponentBlock, Direction, Issue, Settings, spellings};
 use outrigger_server::factory::{Assembly, Factory, Spec, file_of};
@@ -81,7 +81,8 @@ fn document_at(
         let world = Arc::clone(&world);
         let client = Arc::clone(&client);
         Box::pin(async move {
-            let request = Request::new(body::empty());
+            let mut request = Request::new(body::empty());
+            request.extensions_mut().insert(Redirects::AnyHost);
             let response = url.ask(&client, &*world, request, timeout).await;
             let response = response.map_err(|error| error.to_string())?;
             match response.status() {

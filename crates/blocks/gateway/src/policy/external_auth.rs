@@ -12,7 +12,7 @@ use crate::{
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header, request::Parts,
 };
-use outrigger_calls::{ServiceUrl, body, marks, remove_headers, strip_hop_by_hop};
+use outrigger_calls::{NoProxy, ServiceUrl, body, marks, remove_headers, strip_hop_by_hop};
 use outrigger_resources::gateway as spec;
 use outrigger_server::{Host, http::Reply, names};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -66,6 +66,8 @@ impl ExternalAuth {
     ) -> Result<ControlFlow<Reply>, Refusal> {
         let mut request = Request::new(body::empty());
         *request.headers_mut() = self.question(head, visitor);
+        // A proxy would see the client's credentials, and could admit it from a cache.
+        request.extensions_mut().insert(NoProxy);
         let response = self.url.ask(host.invoker.outbound(), &*host.world, request, TIMEOUT).await;
         let response = response.and_then(|it| match it.status() {
             status if status.is_server_error() => {

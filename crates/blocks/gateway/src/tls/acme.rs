@@ -10,7 +10,7 @@ use super::{
 };
 use crate::tables::{ACCOUNTS, ISSUANCES, Issuance, Store, StoredAccount};
 use bytes::Bytes;
-use http::{HeaderValue, Request, header};
+use http::{Request, header};
 use http_body_util::Limited;
 use instant_acme::{
     Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient,
@@ -349,7 +349,6 @@ impl HttpClient for Client {
                 request.uri().authority().ok_or("a URL has no host")?
             ))?;
             let mut request = request.map(body::streamed);
-            request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static("outrigger"));
             if request.method() == http::Method::POST {
                 // Some authorities insist on it over HTTP/2 too.
                 let length = http_body::Body::size_hint(request.body()).lower();
