@@ -30,6 +30,7 @@ mod nodes;
 mod noisy;
 mod once;
 mod outages;
+mod outgoing;
 mod payloads;
 mod pod_identity;
 mod policies;

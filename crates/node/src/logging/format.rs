@@ -39,7 +39,15 @@ impl Formatter {
         fields: Fields,
         out: &mut impl fmt::Write,
     ) -> fmt::Result {
-        let Fields { message, mut rest } = fields;
+        let Fields { mut message, mut rest } = fields;
+        // The OTLP exporter tells of rejected spans only in an event without a message. Its other events are about each failed
+        // attempt, and may quote credentials; the trace export reports an outage once.
+        if target == "opentelemetry-otlp" {
+            if !rest.0.iter().any(|(name, _)| *name == "rejected_spans") {
+                return Ok(());
+            }
+            message = "the collector has rejected spans, or sent a warning".to_owned();
+        }
         let errors = rest.0.iter().filter(|(name, _)| *name == "error");
         if errors.filter_map(|(_, error)| error.as_str()).any(|error| Marker::Standby.is_in(error))
         {

@@ -9,12 +9,13 @@
 
 mod otlp;
 mod target;
+mod transport;
 mod zipkin;
 
 use crate::logging::NOTICE;
 use arc_swap::ArcSwapOption;
 use futures_util::future::join_all;
-use otlp::{OtlpGrpc, OtlpHttp};
+use otlp::Otlp;
 use outrigger_calls::OutboundClient;
 use outrigger_command::failure::Failure;
 use outrigger_kernel::{Deadline, World, within};
@@ -121,8 +122,7 @@ impl TelemetrySink for Exporter {
 
 /// The client for one export target.
 enum Sender {
-    OtlpGrpc(OtlpGrpc),
-    OtlpHttp(OtlpHttp),
+    Otlp(Otlp),
     Zipkin(Zipkin),
     Log,
 }
@@ -135,8 +135,8 @@ impl Sender {
     ) -> Result<Self, Failure> {
         let http_context = (Arc::clone(world), Arc::clone(outbound));
         Ok(match target {
-            Target::OtlpGrpc(collector) => Self::OtlpGrpc(OtlpGrpc::new(collector)?),
-            Target::OtlpHttp(collector) => Self::OtlpHttp(OtlpHttp::new(collector, http_context)?),
+            Target::OtlpGrpc(collector) => Self::Otlp(Otlp::grpc(&collector, outbound)?),
+            Target::OtlpHttp(collector) => Self::Otlp(Otlp::http(&collector, http_context)?),
             Target::Zipkin(url) => Self::Zipkin(Zipkin::new(&url, http_context)?),
             Target::Log => Self::Log,
         })
@@ -145,8 +145,7 @@ impl Sender {
     /// Exports the spans of one app.
     async fn send(&mut self, app: &Arc<str>, spans: &[FinishedSpan]) -> Result<(), String> {
         match self {
-            Self::OtlpGrpc(collector) => collector.send(app, spans).await,
-            Self::OtlpHttp(collector) => collector.send(app, spans).await,
+            Self::Otlp(collector) => collector.send(app, spans).await,
             Self::Zipkin(zipkin) => zipkin.send(app, spans).await,
             Self::Log => {
                 spans.iter().for_each(log);

@@ -1,60 +1,80 @@
-//! OTLP, the protocol of OpenTelemetry: over gRPC by its own library, over HTTP as one request for each batch.
+//! OTLP, the protocol of OpenTelemetry, over gRPC or HTTP. Its own exporter encodes, retries, and logs rejected spans.
 
-use super::target::Collector;
-use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header};
+use super::{
+    target::{Collector, EXPORT_TIMEOUT},
+    transport::{HttpContext, HttpTransport, channel},
+};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use opentelemetry::{
     InstrumentationScope, KeyValue, SpanId, TraceFlags, TraceId,
     trace::{Link, SpanContext, SpanKind, Status, TraceState},
 };
 use opentelemetry_otlp::{
-    SpanExporter, WithExportConfig, WithTonicConfig, tonic_types::transport::ClientTlsConfig,
-};
-use opentelemetry_proto::{
-    tonic::collector::trace::v1::ExportTraceServiceRequest,
-    transform::trace::tonic::group_spans_by_resource_and_scope,
+    ExporterBuildError, Protocol, RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig,
+    WithTonicConfig,
 };
 use opentelemetry_sdk::{
     Resource,
     trace::{SpanData, SpanExporter as _, SpanLinks},
 };
-use outrigger_calls::{OutboundClient, ServiceUrl, body, split_login, without_secrets};
+use outrigger_calls::{OutboundClient, ServiceUrl, split_login, without_secrets};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_kernel::{TraceContext, World};
+use outrigger_kernel::TraceContext;
 use outrigger_server::trace::{self, AttributeValue, FinishedSpan, SpanStatus};
-use prost::Message;
 use std::{
     collections::BTreeMap,
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
-use tonic::metadata::MetadataMap;
+use tonic::{metadata::MetadataMap, transport::Channel};
 
-/// The pauses before a batch is sent again, and the longest that a collector may ask for.
-const RETRY_PAUSES: [Duration; 3] =
-    [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(3)];
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
-
-/// The world and the HTTP client that senders over HTTP use.
-pub(super) type HttpContext = (Arc<dyn World>, Arc<OutboundClient>);
+/// How often a batch is sent again within the export's timeout, and the first pause, which then doubles.
+const RETRIES_MAX: usize = 4;
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+/// How the library words a gRPC connection that broke during a call; its errors are only text. gRPC specifies `UNAVAILABLE`
+/// for that, which would be retried. The `UNKNOWN` of a collector has no cause after it.
+const CONNECTION_LOST: &str = "gRPC code: Unknown: ";
 
 pub(super) fn unusable(reason: impl ToString) -> Failure {
     Failure::new("OUTR-0026", Exit::Usage, "traces cannot be exported as configured")
         .why(reason.to_string())
 }
 
-/// An OTLP exporter over gRPC.
-pub(super) struct OtlpGrpc {
-    collector: Collector,
+/// The export to one collector.
+pub(super) struct Otlp {
+    transport: Transport,
+    timeout: Duration,
     /// One per app: the app is the service, and a service is a property of the exporter.
     exporters: BTreeMap<Arc<str>, SpanExporter>,
 }
 
-impl OtlpGrpc {
-    pub(super) fn new(collector: Collector) -> Result<Self, Failure> {
-        // Build one now, so that an invalid address fails at startup instead of silently later.
-        drop(exporter(&collector, "outrigger")?);
-        Ok(Self { collector, exporters: BTreeMap::new() })
+enum Transport {
+    Grpc(Channel, MetadataMap),
+    Http(Arc<HttpTransport>),
+}
+
+impl Otlp {
+    pub(super) fn grpc(collector: &Collector, outbound: &OutboundClient) -> Result<Self, Failure> {
+        let (url, login) = split_login(&collector.endpoint);
+        let mut headers = headers(&collector.headers)?;
+        if let Some(login) = login {
+            headers.entry(header::AUTHORIZATION).or_insert(login);
+        }
+        let timeout = collector.timeout.unwrap_or(EXPORT_TIMEOUT);
+        let channel = channel(&url, timeout, outbound)
+            .map_err(|error| unusable(format!("{}: {error}", without_secrets(&url))))?;
+        let transport = Transport::Grpc(channel, MetadataMap::from_headers(headers));
+        Ok(Self { transport, timeout, exporters: BTreeMap::new() })
+    }
+
+    pub(super) fn http(collector: &Collector, context: HttpContext) -> Result<Self, Failure> {
+        let url = ServiceUrl::parse(&collector.endpoint).map_err(unusable)?;
+        let mut headers = headers(&collector.headers)?;
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
+        let timeout = collector.timeout.unwrap_or(EXPORT_TIMEOUT);
+        let transport =
+            Transport::Http(Arc::new(HttpTransport::new(url, headers, timeout, context)));
+        Ok(Self { transport, timeout, exporters: BTreeMap::new() })
     }
 
     pub(super) async fn send(
@@ -63,38 +83,49 @@ impl OtlpGrpc {
         spans: &[FinishedSpan],
     ) -> Result<(), String> {
         if !self.exporters.contains_key(app) {
-            let made = exporter(&self.collector, app).map_err(|failure| failure.to_string())?;
+            let made = self.exporter(app).map_err(|error| error.to_string())?;
             self.exporters.insert(Arc::clone(app), made);
         }
         let Some(exporter) = self.exporters.get(app) else { return Ok(()) };
-        let spans = spans.iter().cloned().map(converted).collect();
-        exporter.export(spans).await.map_err(|error| error.to_string())
+        let batch = || spans.iter().cloned().map(converted).collect::<Vec<_>>();
+        let Err(error) = exporter.export(batch()).await else { return Ok(()) };
+        let error = error.to_string();
+        match &self.transport {
+            Transport::Grpc(..) if error.contains(CONNECTION_LOST) => {
+                exporter.export(batch()).await.map_err(|error| error.to_string())
+            }
+            Transport::Grpc(..) => Err(error),
+            Transport::Http(http) => {
+                Err(http.take_failure().unwrap_or_else(|| format!("{}: {error}", http.url)))
+            }
+        }
     }
-}
 
-fn exporter(collector: &Collector, app: &str) -> Result<SpanExporter, Failure> {
-    let (endpoint, login) = split_login(&collector.endpoint);
-    let mut headers = headers(&collector.headers)?;
-    if let Some(login) = login {
-        headers.entry(header::AUTHORIZATION).or_insert(login);
+    fn exporter(&self, app: &str) -> Result<SpanExporter, ExporterBuildError> {
+        let retries = RetryPolicy::recommended()
+            .with_max_retries(RETRIES_MAX)
+            .with_initial_delay(FIRST_PAUSE);
+        let mut exporter = match &self.transport {
+            Transport::Grpc(channel, metadata) => SpanExporter::builder()
+                .with_tonic()
+                .with_channel(channel.clone())
+                .with_metadata(metadata.clone())
+                .with_retry_policy(retries)
+                .with_timeout(self.timeout)
+                .build()?,
+            Transport::Http(http) => SpanExporter::builder()
+                .with_http()
+                .with_protocol(Protocol::HttpBinary)
+                // Only for the library's messages, so without the URL's secrets.
+                .with_endpoint(http.url.to_string())
+                .with_shared_http_client(Arc::clone(http) as _)
+                .with_retry_policy(retries)
+                .with_timeout(self.timeout)
+                .build()?,
+        };
+        exporter.set_resource(&resource(app));
+        Ok(exporter)
     }
-    let mut builder = SpanExporter::builder()
-        .with_tonic()
-        .with_endpoint(endpoint.clone())
-        .with_metadata(MetadataMap::from_headers(headers));
-    if collector.endpoint.starts_with("https:") {
-        // Without roots no certificate is trusted.
-        builder = builder.with_tls_config(ClientTlsConfig::new().with_enabled_roots());
-    }
-    if let Some(timeout) = collector.timeout {
-        builder = builder.with_timeout(timeout);
-    }
-    let mut exporter = builder.build().map_err(|error| {
-        // The library quotes an address that it cannot parse.
-        unusable(error.to_string().replace(&endpoint, &without_secrets(&endpoint)))
-    })?;
-    exporter.set_resource(&resource(app));
-    Ok(exporter)
 }
 
 fn headers(named: &BTreeMap<String, String>) -> Result<HeaderMap, Failure> {
@@ -120,60 +151,6 @@ fn decoded((key, value): (&opentelemetry::Key, &opentelemetry::Value)) -> KeyVal
     let text =
         percent_encoding::percent_decode_str(&value.as_str()).decode_utf8_lossy().into_owned();
     KeyValue::new(key.clone(), text)
-}
-
-/// An OTLP exporter over HTTP, in protobuf.
-pub(super) struct OtlpHttp {
-    url: ServiceUrl,
-    headers: HeaderMap,
-    timeout: Duration,
-    http_context: HttpContext,
-}
-
-impl OtlpHttp {
-    pub(super) fn new(collector: Collector, http_context: HttpContext) -> Result<Self, Failure> {
-        let mut headers = headers(&collector.headers)?;
-        let kind = HeaderValue::from_static("application/x-protobuf");
-        headers.insert(header::CONTENT_TYPE, kind);
-        let url = ServiceUrl::parse(&collector.endpoint).map_err(unusable)?;
-        let timeout = collector.timeout.unwrap_or(super::target::EXPORT_TIMEOUT);
-        Ok(Self { url, headers, timeout, http_context })
-    }
-
-    pub(super) async fn send(&self, app: &str, spans: &[FinishedSpan]) -> Result<(), String> {
-        let spans = spans.iter().cloned().map(converted).collect();
-        let service = (&resource(app)).into();
-        let resource_spans = group_spans_by_resource_and_scope(spans, &service);
-        let content = ExportTraceServiceRequest { resource_spans }.encode_to_vec();
-        post(&self.url, self.headers.clone(), content, self.timeout, &self.http_context).await
-    }
-}
-
-/// Sends a batch, and again while the collector says that it is busy; anything but success is an error.
-pub(super) async fn post(
-    url: &ServiceUrl,
-    headers: HeaderMap,
-    content: Vec<u8>,
-    timeout: Duration,
-    (world, outbound): &HttpContext,
-) -> Result<(), String> {
-    let (content, mut pauses) = (Bytes::from(content), RETRY_PAUSES.into_iter());
-    loop {
-        let mut request = Request::new(body::full(content.clone()));
-        *request.method_mut() = Method::POST;
-        *request.headers_mut() = headers.clone();
-        let response = url.ask(outbound, &**world, request, timeout).await;
-        let response = response.map_err(|error| error.to_string())?;
-        let status = response.status();
-        if status.is_success() {
-            return Ok(());
-        }
-        let pause = pauses.next().filter(|_| matches!(status.as_u16(), 429 | 502..=504));
-        let pause = pause.ok_or_else(|| format!("{url} answered {status}"))?;
-        let asked = response.headers().get(header::RETRY_AFTER);
-        let asked = asked.and_then(|it| it.to_str().ok()?.parse().ok()).map(Duration::from_secs);
-        world.sleep(asked.map_or(pause, |asked| asked.clamp(pause, RETRY_AFTER_MAX))).await;
-    }
 }
 
 fn converted(span: FinishedSpan) -> SpanData {

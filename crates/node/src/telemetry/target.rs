@@ -86,8 +86,13 @@ fn otlp(environment: &Environment) -> Result<Target, String> {
     let collector = |endpoint: String| Collector { endpoint, headers: headers.collect(), timeout };
     match variable("PROTOCOL").unwrap_or("grpc") {
         "grpc" => {
-            let endpoint = variable("ENDPOINT").unwrap_or("http://localhost:4317").to_owned();
-            Ok(Target::OtlpGrpc(collector(endpoint)))
+            let endpoint = variable("ENDPOINT").unwrap_or("http://localhost:4317");
+            let scheme = match variable("INSECURE") {
+                _ if endpoint.contains("://") => "",
+                Some(insecure) if insecure.eq_ignore_ascii_case("true") => "http://",
+                _ => "https://",
+            };
+            Ok(Target::OtlpGrpc(collector(format!("{scheme}{endpoint}"))))
         }
         "http/protobuf" => {
             // The endpoint for traces is a complete URL; the one for all signals is a base URL.

@@ -1,11 +1,18 @@
 //! Zipkin: spans as JSON, version 2 of its API.
 
-use super::otlp::{HttpContext, post, unusable};
-use http::{HeaderMap, HeaderValue, header};
-use outrigger_calls::ServiceUrl;
+use super::{otlp::unusable, target::EXPORT_TIMEOUT, transport::HttpContext};
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, header};
+use outrigger_calls::{ServiceUrl, body};
 use outrigger_command::failure::Failure;
 use outrigger_server::trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus};
 use serde_json::{Map, Value, json};
+use std::time::Duration;
+
+/// The pauses before a batch is sent again, and the longest that a collector may ask for.
+const RETRY_PAUSES: [Duration; 3] =
+    [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(3)];
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Zipkin {
     url: ServiceUrl,
@@ -17,12 +24,30 @@ impl Zipkin {
         Ok(Self { url: ServiceUrl::parse(url).map_err(unusable)?, http_context })
     }
 
+    /// Sends a batch, and again while the collector says that it is busy.
     pub(super) async fn send(&self, app: &str, spans: &[FinishedSpan]) -> Result<(), String> {
-        let kind = (header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let Self { url, http_context: (world, outbound) } = self;
         let spans: Vec<Value> = spans.iter().map(|span| converted(app, span)).collect();
-        let (headers, content) = (HeaderMap::from_iter([kind]), Value::from(spans).to_string());
-        let timeout = super::target::EXPORT_TIMEOUT;
-        post(&self.url, headers, content.into_bytes(), timeout, &self.http_context).await
+        let content = Bytes::from(Value::from(spans).to_string());
+        let mut pauses = RETRY_PAUSES.into_iter();
+        loop {
+            let mut request = Request::new(body::full(content.clone()));
+            *request.method_mut() = Method::POST;
+            let kind = HeaderValue::from_static("application/json");
+            request.headers_mut().insert(header::CONTENT_TYPE, kind);
+            let response = url.ask(outbound, &**world, request, EXPORT_TIMEOUT).await;
+            let response = response.map_err(|error| error.to_string())?;
+            let status = response.status();
+            if status.is_success() {
+                return Ok(());
+            }
+            let pause = pauses.next().filter(|_| matches!(status.as_u16(), 429 | 502..=504));
+            let pause = pause.ok_or_else(|| format!("{url} answered {status}"))?;
+            let asked = response.headers().get(header::RETRY_AFTER);
+            let asked =
+                asked.and_then(|it| it.to_str().ok()?.parse().ok()).map(Duration::from_secs);
+            world.sleep(asked.map_or(pause, |asked| asked.clamp(pause, RETRY_AFTER_MAX))).await;
+        }
     }
 }
 
