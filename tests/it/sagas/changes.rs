@@ -87,55 +87,97 @@ fn triggered(name: &str, when: &str) -> String {
 const ORDERS: &str = "/v1.0/publish/pubsub/orders";
 
 #[test]
-fn a_renamed_saga_does_not_start_before_its_backlog_is_handled() -> Result<()> {
+fn a_renamed_saga_gets_its_backlog_or_is_refused() -> Result<()> {
     let app = services()?;
     let data = Folder::new("renames")?;
     let runtime = || Start::sidecar("shop").app_port(app.port).data(data.path()).components();
-    let named = |name| runtime().resource("saga.yaml", &triggered(name, "true"));
-    named("old").ready()?.stop()?;
+    let with = |saga: &str| runtime().resource("saga.yaml", saga);
+    let old = triggered("old", "true");
+    with(&old).ready()?.stop()?;
     let mut publisher = runtime().ready()?;
     accepted(&publisher, ORDERS, &json!(1))?;
     publisher.stop()?;
 
-    let mut refused = named("new").launch()?;
-    assert!(!refused.wait(wait::SOON * 3)?.success());
-    assert!(refused.log().contains("under the name shop--old"), "{}", refused.log());
-
-    for (name, order) in [("old", 2), ("new", 3)] {
-        let mut node = named(name).ready()?;
+    let edited = triggered("new", "event.data > 0");
+    assert_refused(with(&edited), "under the name shop--old")?;
+    let declared = format!("{edited}\n  renamed: {{old: new}}");
+    let with_history = triggered("third", "true").replace("when:", "history: true, when:")
+        + "\n  renamed: {old: third}";
+    for (saga, order) in [(&declared, 2), (&old, 3), (&with_history, 4)] {
+        let mut node = with(saga).ready()?;
         accepted(&node, ORDERS, &json!(order))?;
         assert_eq!(app.wait_for("/do/order", order).len(), order);
         node.stop()?;
     }
+    assert_eq!(app.bodies("/do/order")[2..], [3, 4]);
 
-    let mut rollback = named("old").launch()?;
-    assert!(!rollback.wait(wait::SOON * 3)?.success());
-    assert!(rollback.log().contains("shop--old has collected events"), "{}", rollback.log());
+    let both = || with(&format!("{old}\n---\n{edited}"));
+    assert_refused(both(), "have the same trigger")?;
+    let forced = both().switch("--allow-leftovers").ready()?;
+    until_shown(&forced, "/v1.0-alpha1/problems", "do not run beside");
+    Ok(())
+}
+
+fn assert_refused(start: Start, text: &str) -> Result<()> {
+    let mut refused = start.launch()?;
+    assert!(!refused.wait(wait::SOON * 3)?.success());
+    assert!(refused.log().contains(text), "{}", refused.log());
     Ok(())
 }
 
 #[test]
-fn a_saga_is_not_renamed_beside_another_runtime() -> Result<()> {
+fn a_saga_is_renamed_by_a_reload_beside_another_runtime() -> Result<()> {
     let app = services()?;
     let data = Folder::new("renames")?;
-    let files = Folder::new("renamed-files")?;
-    let name_it = |name| std::fs::write(files.path().join("saga.yaml"), triggered(name, "true"));
-    let runtime = || {
+    let runtime = |name, when| {
         let start = Start::sidecar("shop").app_port(app.port).data(data.path());
-        start.flag("--resources-path", &files.path().to_string_lossy())
+        start
+            .resource("broker.yaml", &component("pubsub", "pubsub.outrigger", "v1", &[]))
+            .resource("saga.yaml", &triggered(name, when))
     };
-    name_it("old")?;
-    let running = [runtime().ready()?, runtime().ready()?];
-    name_it("new")?;
-    for node in &running {
-        wait::eventually("the reload is refused", || node.log().find("start both sagas"));
-    }
-    let mut deployed = runtime().launch()?;
-    assert!(!deployed.wait(wait::SOON * 3)?.success());
-    assert!(deployed.log().contains("start both sagas"), "{}", deployed.log());
+    let mut old = runtime("old", "true").ready()?;
+    let mut node = runtime("old", "true").ready()?;
+    node.home.write("resources/saga.yaml", &triggered("renamed", "true"))?;
+    until_shown(&node, "/v1.0-alpha1/sagas", "renamed");
+    accepted(&node, ORDERS, &json!(1))?;
+    assert_eq!(app.wait_for("/do/order", 1), [1]);
+    old.stop()?;
+    accepted(&node, ORDERS, &json!(2))?;
+    assert_eq!(app.wait_for("/do/order", 2), [1, 2]);
 
-    accepted(&running[0], ORDERS, &json!(1))?;
-    assert_eq!(app.wait_for("/do/order", 1).len(), 1);
+    let edited = || runtime("edited", "event.data > 0");
+    assert_refused(edited(), "start both sagas")?;
+    node.stop()?;
+    assert_refused(edited().switch("--strict-resources"), "start both sagas")?;
+    let warned = edited().ready()?;
+    wait::eventually("the warning", || warned.log().find("start both sagas"));
+    // This saga has had no events, so it may be replaced while it runs.
+    runtime("quiet", "event.data > 1").ready()?.stop()?;
+    let too_late = triggered("edited", "event.data > 0") + "\n  renamed: {old: edited}";
+    let start = Start::sidecar("shop").data(data.path()).components();
+    assert_refused(start.resource("saga.yaml", &too_late), "other consumer groups than old")
+}
+
+#[test]
+fn both_names_of_a_saga_share_its_schedule() -> Result<()> {
+    let app = services()?;
+    let data = Folder::new("renames")?;
+    let spec = "
+  triggers: [{schedule: '@every 1s', input: {at: '${time}'}}]
+  steps: [{name: a, call: {app: shop, path: /do/bill}}]";
+    let runtime = |name| {
+        let start = Start::sidecar("shop").app_port(app.port).data(data.path());
+        start.resource("saga.yaml", &document("Saga", name, spec)).ready()
+    };
+    let mut old = runtime("old")?;
+    drop(app.wait_for("/do/bill", 1));
+    let _new = runtime("new")?;
+    let more = |count: usize| app.wait_for("/do/bill", app.bodies("/do/bill").len() + count);
+    let runs = more(4);
+    let times = std::collections::BTreeSet::from_iter(runs.iter().map(ToString::to_string));
+    assert_eq!(times.len(), runs.len(), "{runs:?}");
+    old.stop()?;
+    more(2);
     Ok(())
 }
 
@@ -174,24 +216,5 @@ fn a_second_trigger_is_refused_if_kafka_would_put_it_into_the_group_of_the_first
     for allowed in [runtime("consumerGroup", &["bill"]), runtime("consumerID", &["bill", "ship"])] {
         until_shown(&allowed.launch()?, "/v1.0/metadata", "pubsub.kafka");
     }
-    Ok(())
-}
-
-#[test]
-fn neither_a_trigger_nor_a_subscription_in_code_reads_if_kafka_would_put_them_into_one_group()
--> Result<()> {
-    let app = services()?;
-    let brokers = format!("127.0.0.1:{}", ports::free());
-    let metadata = [("brokers", &*brokers), ("authType", "none"), ("consumerGroup", "shop")];
-    let node = Start::sidecar("shop")
-        .app_port(app.port)
-        .flag("--components", "real")
-        .resource("kafka.yaml", &component("pubsub", "pubsub.kafka", "v1", &metadata))
-        .resource("saga.yaml", &triggered("bill", "true").replace("topic: orders", "topic: news"))
-        .launch()?;
-    until_shown(&node, "/v1.0/metadata", "trigger 1 of bill and the app's subscription");
-    wait::eventually("the trigger is held", || {
-        node.log().find("is not read for bill: with the component's consumerGroup")
-    });
     Ok(())
 }

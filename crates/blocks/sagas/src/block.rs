@@ -21,7 +21,7 @@ use std::{sync::Arc, time::Duration};
 #[derive(Debug)]
 pub struct SagasBlock;
 
-struct Store(Space);
+pub(crate) struct Store(pub(crate) Space);
 
 impl Block for SagasBlock {
     fn describe(&self) -> Description {

@@ -128,6 +128,15 @@ impl Sagas {
         &self,
         sagas: impl IntoIterator<Item = (&'a str, &'a Definition)>,
     ) -> BTreeMap<String, String> {
+        self.define_after(std::future::ready(()), sagas)
+    }
+
+    /// Like [`Self::define`], but stores nothing until `preparation` is done.
+    pub(crate) fn define_after<'a>(
+        &self,
+        preparation: impl Future<Output = ()> + Send + 'static,
+        sagas: impl IntoIterator<Item = (&'a str, &'a Definition)>,
+    ) -> BTreeMap<String, String> {
         let mut versions = BTreeMap::new();
         let mut rows = BTreeMap::new();
         for (name, definition) in sagas {
@@ -144,6 +153,7 @@ impl Sagas {
         let (stored, space) = (CancellationToken::new(), self.0.space.clone());
         self.0.workflows.extension(EXTENSION).define(versions.clone(), stored.clone());
         self.spawn(async move {
+            preparation.await;
             store_definitions(&space, &rows, |found, _| found.is_none()).await;
             stored.cancel();
             // Instances need not wait for new names, which a full store would refuse.

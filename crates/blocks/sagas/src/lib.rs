@@ -16,6 +16,7 @@
 //! | `interrupted.rs` | asking for the response to an attempt that was interrupted; pure |
 //! | `task.rs` | what an attempt is given, and how it can fail |
 //! | `engine.rs`, `tables.rs` | the stored definitions, and the worker |
+//! | `first_names.rs` | the name that the triggers of a renamed saga keep |
 //! | `api/` | the real actions, triggers, replies, announcements and routes; the first three also for workflows in code |
 //!
 //! **Guarantees.** An instance keeps the definition that it has started with. All attempts at an action have one idempotency key, until
@@ -28,6 +29,7 @@ mod block;
 mod command;
 mod engine;
 mod facts;
+mod first_names;
 mod interrupted;
 mod restored;
 mod retries;

@@ -4,12 +4,38 @@
 //! |---|---|---|
 //! | `0x0c00` | app, version | [`Stored`]: a definition that instances may have started with |
 //! | `0x0c01` | app, workflow, schedule | [`Due`]: when the schedule starts the next instance |
+//! | `0x0c02` | app | [`Names`]: the names that its sagas and workflows have had |
 
 use outrigger_keyspace::Table;
 use outrigger_workflow::Destination;
+use std::collections::BTreeMap;
 
 pub(crate) const DEFINITIONS: Table<(String, String), Stored> = Table::new(0x0c00);
 pub(crate) const SCHEDULES: Table<(String, String, String), Due> = Table::new(0x0c01);
+pub(crate) const NAMES: Table<(String,), Names> = Table::new(0x0c02);
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Names {
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub(crate) entries: BTreeMap<String, NameEntry>,
+}
+
+/// What is known of a name from the last time that it was loaded.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct NameEntry {
+    /// See [`crate::first_names`].
+    #[prost(string, tag = "1")]
+    pub(crate) first_name: String,
+    /// A hash of its steps and triggers.
+    #[prost(string, optional, tag = "2")]
+    pub(crate) fingerprint: Option<String>,
+    /// The topics of its triggers.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) topics: Vec<String>,
+    /// Since when runtimes have loaded documents without it.
+    #[prost(uint64, optional, tag = "4")]
+    pub(crate) removed_at_ms: Option<u64>,
+}
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Stored {

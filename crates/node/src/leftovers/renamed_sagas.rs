@@ -1,38 +1,42 @@
 //! Refuses a start or a reload that renames a saga, if its trigger would skip or repeat events.
 
 use super::{FIRST_SEARCH, LEFT_BEHIND, runs_elsewhere};
-use crate::{Node, reload::handover::POSTPONED};
+use crate::{Node, check::Strictness, reload::handover::POSTPONED};
+use futures_util::future::try_join;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::{Deadline, within};
 use outrigger_resources::saga::{Trigger, WorkflowResource};
 use outrigger_sagas::api::renamed_triggers::{self, Hazard, RenamedTrigger};
 use outrigger_server::{Components, Host};
 
-/// The only runtime of an app may start with a new name, if no events are in the way. A store that is away does not stop a start.
+/// A store that is down does not stop a start.
 pub(super) async fn refuse_start(
     node: &Node,
     host: &Host,
     components: &Components,
 ) -> Result<(), Failure> {
-    for rename in search(host, components).await.unwrap_or_default() {
-        if !matches!(rename.hazard, Hazard::Overlaps(_))
-            || runs_elsewhere(node, &host.storage_name()).await
-        {
-            return Err(refusal(&rename));
-        }
-    }
-    Ok(())
+    verdict(node, host, components).await.unwrap_or(Ok(()))
 }
 
-/// A reload is refused with or without a backlog. Otherwise the runtimes of an app would switch names at different times.
-pub(crate) async fn refuse_reload(host: &Host, new: &Components) -> Result<(), Failure> {
+pub(crate) async fn refuse_reload(
+    node: &Node,
+    host: &Host,
+    new: &Components,
+) -> Result<(), Failure> {
     let old = host.components.load_full();
-    if !has_saga_beyond(new, &old) {
+    let is_unchanged = |it: &WorkflowResource| {
+        old.workflows.iter().any(|known| {
+            known.head.name == it.head.name
+                && known.head.annotations == it.head.annotations
+                && known.triggers == it.triggers
+        })
+    };
+    if new.workflows.iter().all(is_unchanged) {
         return Ok(());
     }
-    match search(host, new).await {
-        Some(renames) => renames.first().map_or(Ok(()), |rename| Err(refusal(rename))),
-        None if has_saga_beyond(&old, new) => Err(Failure::new(
+    match verdict(node, host, new).await {
+        Some(verdict) => verdict,
+        None if has_saga_beyond(&old, new) && has_saga_beyond(new, &old) => Err(Failure::new(
             POSTPONED,
             Exit::Failed,
             "a saga may have been renamed, and the store does not answer",
@@ -43,7 +47,8 @@ pub(crate) async fn refuse_reload(host: &Host, new: &Components) -> Result<(), F
 }
 
 /// With a feed, a rename is an addition and a removal, and the checks above see no rename in either. So this refuses the state
-/// between them: two sagas with equal steps on one topic. They may divide its events by `when`, unless one `is_renamed` to the other.
+/// between them: two sagas on one topic, with equal steps or with `renamed`.
+/// Those with equal steps may divide its events by `when`, unless one `is_renamed` to the other.
 pub(crate) fn refuse_both_names(
     node: &Node,
     components: &Components,
@@ -52,18 +57,23 @@ pub(crate) fn refuse_both_names(
     if node.settings.allows_leftovers {
         return Ok(());
     }
-    for one in components.workflows.iter().filter(|it| it.saga.is_some()) {
+    for one in &components.workflows {
         let name = &one.head.name;
-        for other in
-            components.workflows.iter().filter(|it| it.head.name != *name && it.saga == one.saga)
-        {
+        for other in components.workflows.iter().filter(|it| it.head.name != *name) {
             let other_name = &other.head.name;
-            if let Some(topic) = common_topic(one, other, !is_renamed(name, other_name)) {
+            let (relation, may_divide) = if other.new_name(name) == Some(other_name.as_str()) {
+                ("are an old and a new name", false)
+            } else if one.saga.is_some() && other.saga == one.saga {
+                ("have the same steps", !is_renamed(name, other_name))
+            } else {
+                continue;
+            };
+            if let Some(topic) = common_topic(one, other, may_divide) {
                 let what = format!(
-                    "the sagas {name} and {other_name} have the same steps, and both read the topic {topic}"
+                    "the sagas {name} and {other_name} {relation}, and both read the topic {topic}"
                 );
                 return Err(Failure::new(LEFT_BEHIND, Exit::Failed, what)
-                    .why("delete the new one, and follow \"Renaming a saga\" in the manual"));
+                    .why("to rename a saga, delete the old one too"));
             }
         }
     }
@@ -93,19 +103,52 @@ fn has_saga_beyond(one: &Components, other: &Components) -> bool {
 }
 
 /// `None` if the store does not answer.
-async fn search(host: &Host, components: &Components) -> Option<Vec<RenamedTrigger>> {
+async fn verdict(node: &Node, host: &Host, components: &Components) -> Option<Result<(), Failure>> {
     let world = &*host.world;
-    let search = Box::pin(renamed_triggers::find(host, components));
-    within(world, Deadline::after(world, FIRST_SEARCH), search).await.ok()?.ok()
+    let search = Box::pin(try_join(
+        renamed_triggers::find_conflict(host, components),
+        renamed_triggers::find(host, components),
+    ));
+    let (conflict, renames) =
+        within(world, Deadline::after(world, FIRST_SEARCH), search).await.ok()?.ok()?;
+    if let Some(conflict) = conflict {
+        return Some(Err(Failure::new(LEFT_BEHIND, Exit::Failed, conflict.to_string())));
+    }
+    for rename in &renames {
+        if let Err(refusal) = Box::pin(judge(node, host, rename)).await {
+            return Some(Err(refusal));
+        }
+    }
+    Some(Ok(()))
 }
 
-fn refusal(RenamedTrigger { former, name, hazard }: &RenamedTrigger) -> Failure {
-    Failure::new(
-        LEFT_BEHIND,
-        Exit::Failed,
-        format!("the saga {former} cannot be renamed to {name} now"),
-    )
-    .why(hazard)
-    .help("follow \"Renaming a saga\" in the manual")
-    .help("or start with --allow-leftovers, if these are two sagas with equal steps")
+/// Whether the saga `name` may go on getting events while its new name is deployed.
+async fn is_busy(node: &Node, host: &Host, name: &str) -> bool {
+    let is_loaded = host.components.load().workflows.iter().any(|it| it.head.name == name);
+    if !is_loaded && !runs_elsewhere(node, &host.storage_name()).await {
+        return false;
+    }
+    let world = &*host.world;
+    let asking = Box::pin(renamed_triggers::is_quiet(host, name));
+    !matches!(within(world, Deadline::after(world, FIRST_SEARCH), asking).await, Ok(Ok(true)))
+}
+
+/// Refuses what is known to go wrong. What is right on a quiet topic is refused only on request.
+async fn judge(node: &Node, host: &Host, rename: &RenamedTrigger) -> Result<(), Failure> {
+    let RenamedTrigger { former, name, hazard } = rename;
+    if matches!(hazard, Hazard::Overlaps(_))
+        && node.settings.strictness != Strictness::Strict
+        && !is_busy(node, host, former).await
+    {
+        tracing::warn!(
+            app_id = &*host.app_id,
+            "the saga {name} has the steps of {former}, but {hazard}; --strict-resources refuses this"
+        );
+        return Ok(());
+    }
+    let what = format!("the saga {former} cannot be renamed to {name} now");
+    Err(Failure::new(LEFT_BEHIND, Exit::Failed, what)
+        .why(hazard)
+        .help(format!("give it a name that has never run, and `renamed: {{{former}: NAME}}`"))
+        .help("or start with --allow-leftovers, if these are two sagas with equal steps"))
 }

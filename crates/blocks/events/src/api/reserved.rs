@@ -8,13 +8,20 @@ use outrigger_server::{Component, Components, Host};
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
 };
+
+/// How long an app may fail to list its subscriptions before it is taken to have none.
+const FAILING_APP_WAIT: Duration = Duration::from_secs(30);
+/// The same for an app that does not listen, as during a slow start.
+const ABSENT_APP_WAIT: Duration = Duration::from_secs(600);
 
 /// The reserved topics of the pub/sub component of the same name.
 #[derive(Debug)]
 pub struct ReservedTopics {
     topics: BTreeMap<String, Reservation>,
     expects_app: bool,
+    is_strict: bool,
 }
 
 #[derive(Debug)]
@@ -33,12 +40,12 @@ impl Component for ReservedTopics {}
 pub enum GroupConflict {
     /// The app may turn out to subscribe.
     #[error(
-        "the component has a consumerGroup, and the app has not yet said what it subscribes to"
+        "the component has only one consumer group, and the app has not yet said what it subscribes to"
     )]
     Undecided,
     /// The app subscribes beside this reader.
     #[error(
-        "with the component's consumerGroup, {0} and the app's subscription would each get only a part of the events: give the subscription a copy of the component with another name and another consumerGroup, and restart the runtime"
+        "in the component's only consumer group, {0} and the app's subscription would each get only a part of the events: give the subscription its own topic or, on Kafka, a copy of the component with another name and another consumerGroup, and restart the runtime"
     )]
     With(String),
 }
@@ -50,7 +57,26 @@ impl ReservedTopics {
     pub fn new(readers: BTreeMap<String, String>, expects_app: bool) -> Self {
         let reserve =
             |(topic, reader)| (topic, Reservation { reader, is_contested: AtomicBool::new(false) });
-        Self { topics: readers.into_iter().map(reserve).collect(), expects_app }
+        Self { topics: readers.into_iter().map(reserve).collect(), expects_app, is_strict: false }
+    }
+
+    /// Sets whether the runtime waits for the app's answer without limit.
+    #[must_use]
+    pub fn strict(self, is_strict: bool) -> Self {
+        Self { is_strict, ..self }
+    }
+
+    /// Whether the runtime may read despite [`GroupConflict::Undecided`], after it has `waited` so long. An app that never lists
+    /// its subscriptions gets none, so it is in nobody's way.
+    #[must_use]
+    pub fn gives_up_on_app(host: &Host, pubsub: &str, waited: Duration) -> bool {
+        if host.components.load().of::<Self>().get(pubsub).is_some_and(|it| it.is_strict) {
+            return false;
+        }
+        match Subscriptions::of(host).discovery_failure() {
+            Some(failure) => host.world.wall().since(failure.0) >= FAILING_APP_WAIT,
+            None => waited >= ABSENT_APP_WAIT,
+        }
     }
 
     /// Notes that the app wants `topic`. Returns why it may not subscribe, if the topic is reserved.

@@ -1,12 +1,19 @@
 //! What a runtime does in the background for sagas and workflows: one task for each trigger and each reply topic.
 
-use super::{actions::HostActions, announcer, renames, schedules, topics};
-use crate::Sagas;
+use super::{
+    actions::HostActions, announcer, renamed_triggers::Conflict, renames, schedules, topics,
+};
+use crate::{Sagas, tables::Names};
 use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::Space;
 use outrigger_resources::saga::{TopicName, Trigger};
-use outrigger_server::{Host, calls::presence};
+use outrigger_server::{
+    Host,
+    calls::presence,
+    problems::{ListedProblem, Severity, report},
+};
+use outrigger_work::until_done;
 use outrigger_workflow::{Destination, Workflows};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,6 +60,8 @@ pub(crate) struct Duties {
     pub(crate) sagas: Sagas,
     /// The version of each saga that can be started. It changes at each reload.
     pub(super) versions: watch::Sender<BTreeMap<String, String>>,
+    /// The stored names, as of the last reload that has reached the store.
+    names: watch::Sender<Names>,
     running: Mutex<Vec<(Duty, Stages)>>,
     stopping: CancellationToken,
     announcer_ended: CancellationToken,
@@ -70,6 +79,7 @@ impl Duties {
         let duties = host.part().get_or_init(|| Self {
             sagas: Sagas::new(space, workflows, Box::new(HostActions(Arc::downgrade(host)))),
             versions: watch::Sender::default(),
+            names: watch::Sender::default(),
             running: Mutex::default(),
             stopping: CancellationToken::new(),
             announcer_ended: CancellationToken::new(),
@@ -83,7 +93,8 @@ impl Duties {
         // A trigger whose saga has gone would start a workflow in code.
         duties.retain(&duties.wanted(host));
         let sagas = documents.iter().filter_map(|it| Some((&*it.head.name, it.saga.as_ref()?)));
-        duties.versions.send_replace(duties.sagas.define(sagas));
+        let recording = Box::pin(record_names(Arc::clone(host), space.clone()));
+        duties.versions.send_replace(duties.sagas.define_after(recording, sagas));
         let ready = duties.reconcile(host);
         if is_first {
             duties.begin(host);
@@ -187,6 +198,12 @@ impl Duties {
         ready
     }
 
+    /// The [first name](crate::first_names) of the saga or workflow `name`. It is known by the time that its triggers run.
+    pub(super) fn first_name(host: &Host, name: &str) -> String {
+        let Some(duties) = Self::of(host) else { return name.to_owned() };
+        duties.names.borrow().first(name).to_owned()
+    }
+
     /// Whether this process has subscribed to a reply topic, so that no reply there is missed.
     pub(super) fn has_read(&self, topic: &TopicName) -> bool {
         let is_read = |(duty, stages): &(Duty, Stages)| {
@@ -204,6 +221,48 @@ impl Duties {
         let (world, ending) =
             (&*host.world, join_all(ended.iter().map(CancellationToken::cancelled)));
         drop(within(world, Deadline::after(world, PATIENCE), ending).await);
+    }
+}
+
+async fn record_names(host: Arc<Host>, space: Space) {
+    // Each attempt takes the current documents, so that the reloads during an outage cannot be recorded in the wrong order.
+    let record = || async {
+        let components = host.components.load_full();
+        Names::record(&space, &host.storage_name(), &components.workflows).await
+    };
+    let recorded = until_done(&*host.world, "sagas", record).await;
+    for (name, entry) in &recorded.entries {
+        if entry.removed_at_ms.is_none() && entry.first_name != *name {
+            tracing::info!(
+                app_id = &*host.app_id,
+                "{name} continues the triggers of {}",
+                entry.first_name
+            );
+        }
+    }
+    if let Some(duties) = Duties::of(&host) {
+        duties.names.send_modify(|names| names.entries.extend(recorded.entries));
+    }
+}
+
+/// Waits until the first name of `name` is known, and no other document has its triggers. A start or a reload with such a document
+/// is refused, but only if the store responds in time.
+async fn until_named(host: &Arc<Host>, name: &str) {
+    let Some(duties) = Duties::of(host) else { return };
+    let mut names = duties.names.subscribe();
+    drop(names.wait_for(|it| it.entries.contains_key(name)).await);
+    loop {
+        let components = host.components.load_full();
+        let rival = names.borrow_and_update().rival(name, &components.workflows);
+        let Some(rival) = rival else { return };
+        let what = format!("the triggers of {name} do not run beside {rival}");
+        let cause = Conflict::Shared(name.to_owned(), rival.to_owned()).to_string();
+        tracing::warn!(app_id = &*host.app_id, "{what}: {cause}");
+        let listed =
+            ListedProblem::new(Severity::Error, "trigger-not-served", &host.storage_name(), what);
+        let _problem = report(host, listed.since(host.world.wall()).cause(cause));
+        // The sender lives as long as the host.
+        names.changed().await.unwrap_or_default();
     }
 }
 
@@ -228,6 +287,11 @@ async fn run_unless_on_standby(host: &Arc<Host>, space: &Space, duty: &Duty, sta
 }
 
 async fn run_trigger(host: &Arc<Host>, space: &Space, duty: &Duty, stages: &Stages) {
+    if let Duty::Trigger { name, .. } = duty
+        && stages.stop.run_until_cancelled(until_named(host, name)).await.is_none()
+    {
+        return;
+    }
     match duty {
         Duty::Trigger { name, suffix, trigger, .. }
             if matches!(**trigger, Trigger::Schedule { .. }) =>

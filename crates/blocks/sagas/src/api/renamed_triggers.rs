@@ -1,26 +1,51 @@
 //! Recognises the renames of sagas that would skip or repeat events.
 //!
-//! A trigger's consumer group is named after its saga, and a new group begins at the end of the topic. The new name cannot take
-//! the old group over: the ids of instances have the name too, so a redelivered event would start a second instance.
+//! A renamed saga normally keeps its first name, and with it its consumer groups (`first_names.rs`). What is left are new names
+//! that get groups of their own although they have the steps of a removed saga, and former names that are loaded beside the new.
 
 use super::{
     duties::trigger_suffix,
     topics::{is_group_of, stable_group},
 };
-use crate::engine::{definition_row, encode_definition};
+use crate::{
+    EXTENSION,
+    block::Store,
+    engine::{definition_row, encode_definition},
+    tables::Names,
+};
 use outrigger_events::{AnyBroker, api::PubsubComponent};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_resources::saga::{Definition, Trigger};
 use outrigger_server::{Components, Host};
-use std::collections::BTreeMap;
+use outrigger_workflow::{Order, WorkflowError, Workflows};
+use std::{collections::BTreeMap, time::Duration};
 
 /// The time of the oldest unhandled event, by consumer group.
 type Backlogs = BTreeMap<String, Option<Wall>>;
 /// Stands for that time in a group without a backlog.
 const CAUGHT_UP: Wall = Wall(u64::MAX);
+/// A saga that has started no instance for so long gets no events at present.
+const QUIET_AFTER: Duration = Duration::from_secs(600);
+/// How many of an app's newest instances are examined for that.
+const INSTANCES_EXAMINED: usize = 256;
+/// How documents contradict the renames that the store has recorded.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Conflict {
+    /// Two names of one saga or workflow are loaded together.
+    #[error(
+        "{0} and {1} have the same trigger, since one was renamed from the other: remove one, or give the added trigger a `name`"
+    )]
+    Shared(String, String),
+    /// `renamed` leads from the first name to the second, which cannot inherit from it.
+    #[error(
+        "{1} has other consumer groups than {0}, so it would skip or repeat events: rename {0} to a name that has never run, or take it out of `renamed`"
+    )]
+    Unhonoured(String, String),
+}
 
-/// A trigger whose saga had another name when it was last loaded, and whose former consumer group still exists.
+/// A trigger whose saga had another name when it was last loaded, and whose former consumer group may still exist.
 #[derive(Debug)]
 pub struct RenamedTrigger {
     /// The saga's former name.
@@ -42,39 +67,110 @@ pub enum Hazard {
         "the group {0} has collected events while the saga had its other name, and each would start it again"
     )]
     Repeats(String),
-    /// Nothing goes wrong, unless a runtime still has the former name.
-    #[error("the group {0} may be in use, so events could start both sagas, or neither")]
+    /// Nothing is known to go wrong. But a runtime may still have the former name, or the new group may begin elsewhere.
+    #[error(
+        "the new name does not continue the group {0}, so events could start both sagas, or neither"
+    )]
     Overlaps(String),
 }
 
-/// The renamed triggers among `components`, which are not in force yet. Only the embedded broker shows its groups.
+/// The renamed triggers among `components` that would not keep their consumer groups. `components` are not in force yet.
 ///
 /// # Errors
 /// If the store cannot be read.
 pub async fn find(host: &Host, components: &Components) -> Result<Vec<RenamedTrigger>, StoreFault> {
     let mut found = Vec::new();
-    for document in &components.workflows {
+    let Some((space, names)) = preview(host, components).await? else { return Ok(found) };
+    for document in components.workflows.iter().filter(|it| !it.triggers.is_empty()) {
         let Some(saga) = &document.saga else { continue };
         let name = &document.head.name;
+        let mut formers = former_names(host, space, components, name, saga).await?;
+        formers.retain(|former| names.first(former) != names.first(name));
         for (index, (own_name, trigger)) in document.triggers.iter().enumerate() {
-            let group_of = |saga_name: &str| {
-                stable_group(&host.app_id, &format!("{saga_name}{}", trigger_suffix(own_name)))
+            let Trigger::Topic { topic, .. } = trigger else { continue };
+            let Some(pubsub) = components.of::<PubsubComponent>().get(&topic.pubsub) else {
+                continue;
             };
-            if let Trigger::Topic { topic, .. } = trigger
-                && !document.reads_history(index)
-                && let Some(pubsub) = components.of::<PubsubComponent>().get(&topic.pubsub)
-                && let AnyBroker::Embedded(broker) = &pubsub.broker
-            {
-                for former in former_names(host, broker.space(), components, name, saga).await? {
+            let suffix = trigger_suffix(own_name);
+            let group_of = |saga_name: &str| {
+                stable_group(&host.app_id, &format!("{}{suffix}", names.first(saga_name)))
+            };
+            for former in &formers {
+                let hazard = if let AnyBroker::Embedded(broker) = &pubsub.broker
+                    && !document.reads_history(index)
+                {
                     let backlogs = broker.backlogs_of(&topic.topic, &pubsub.app).await?;
-                    if let Some(hazard) = hazard(&backlogs, &group_of(&former), &group_of(name)) {
-                        found.push(RenamedTrigger { former, name: name.clone(), hazard });
-                    }
+                    hazard(&backlogs, &group_of(former), &group_of(name))
+                } else {
+                    // Other brokers do not show their groups, and with `history` the old events may be wanted again.
+                    let entry = names.entries.get(former);
+                    let may_have_read = entry.is_none_or(|it| it.topics.contains(&topic.topic));
+                    may_have_read.then(|| Hazard::Overlaps(group_of(former)))
+                };
+                if let Some(hazard) = hazard {
+                    found.push(RenamedTrigger {
+                        former: former.clone(),
+                        name: name.clone(),
+                        hazard,
+                    });
                 }
             }
         }
     }
     Ok(found)
+}
+
+/// The first conflict among `components`, which are not in force yet.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn find_conflict(
+    host: &Host,
+    components: &Components,
+) -> Result<Option<Conflict>, StoreFault> {
+    let Some((_, names)) = preview(host, components).await? else { return Ok(None) };
+    let documents = &components.workflows;
+    Ok(documents.iter().find_map(|document| {
+        let name = document.head.name.clone();
+        if let Some(rival) = names.rival(&name, documents) {
+            return Some(Conflict::Shared(name, rival.to_owned()));
+        }
+        names
+            .unhonoured(document, documents)
+            .map(|former| Conflict::Unhonoured(former.to_owned(), name))
+    }))
+}
+
+/// Whether the saga `name` is known to have started no instance lately.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn is_quiet(host: &Host, name: &str) -> Result<bool, WorkflowError> {
+    let Some(workflows) = Workflows::of(host) else { return Ok(true) };
+    let engine = workflows.extension(EXTENSION);
+    let (newest, has_more) = engine.list((Order::Newest, None), INSTANCES_EXAMINED, None).await?;
+    for (_, instance) in newest {
+        let created_at = Wall(0).plus(Duration::from_micros(instance.created_us));
+        if created_at.plus(QUIET_AFTER) < host.world.wall() {
+            return Ok(true);
+        }
+        if instance.name == name {
+            return Ok(false);
+        }
+    }
+    Ok(!has_more)
+}
+
+/// The store, and the names that it would have with `components`. `None` without triggers: such an app does not wait for the store.
+async fn preview<'a>(
+    host: &'a Host,
+    components: &Components,
+) -> Result<Option<(&'a Space, Names)>, StoreFault> {
+    let Some(Store(space)) = host.part().get() else { return Ok(None) };
+    if components.workflows.iter().all(|it| it.triggers.is_empty()) {
+        return Ok(None);
+    }
+    Ok(Some((space, Names::preview(space, &host.storage_name(), &components.workflows).await?)))
 }
 
 /// The names that are gone from `components`, and that last had the steps of `saga`. None if `name` had them too.

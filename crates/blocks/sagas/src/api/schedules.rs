@@ -5,7 +5,7 @@ use super::{
     duties::{Duties, Duty},
     topics::start,
 };
-use crate::tables::{Due, SCHEDULES};
+use crate::tables::{Due, Names, SCHEDULES};
 use outrigger_kernel::{Deadline, Wall, sandbox::sleep_until_due};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_resources::{json::Json, saga::Trigger, spellings::Schedule};
@@ -27,8 +27,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// How long after its time the schedule of another version of the app is taken as removed.
 const ORPHANED_AFTER: Duration = Duration::from_secs(5);
 
-fn row_of(host: &Host, (name, suffix): (&str, &str), text: &str) -> (String, String, String) {
-    (host.storage_name(), name.to_owned(), format!("{text}{suffix}"))
+fn row_of(host: &Host, (first_name, suffix): (&str, &str), text: &str) -> (String, String, String) {
+    (host.storage_name(), first_name.to_owned(), format!("{text}{suffix}"))
 }
 
 /// Deletes the times of schedules that have been removed, so that none is made up for if its schedule comes back.
@@ -40,11 +40,20 @@ pub(super) async fn sweep(host: Arc<Host>, space: Space) {
         let pass = || async {
             let snapshot = space.snapshot(Level::Linearizable).await?;
             let mut rows = Scan::new(&*snapshot, &SCHEDULES, all.clone()).rows().await?;
-            for duty in duties.wanted(&host) {
+            if rows.is_empty() {
+                return Ok(None);
+            }
+            // A rename may not be recorded yet.
+            let components = host.components.load_full();
+            let wanted = duties.wanted(&host);
+            let names = Names::preview(&space, &host.storage_name(), &components.workflows).await?;
+            for duty in wanted {
                 if let Duty::Trigger { name, suffix, trigger, .. } = duty
                     && let Trigger::Schedule { schedule, .. } = *trigger
                 {
-                    rows.retain(|row| row.key != row_of(&host, (&name, &suffix), &schedule));
+                    rows.retain(|row| {
+                        row.key != row_of(&host, (names.first(&name), &suffix), &schedule)
+                    });
                 }
             }
             let end = |due: Due| Wall(due.at_ms).plus(ORPHANED_AFTER);
@@ -74,7 +83,9 @@ pub(super) async fn run(
 ) {
     let Trigger::Schedule { schedule: text, input } = trigger else { return };
     let (Ok(schedule), world) = (Schedule::parse(text), &*host.world) else { return };
-    let (key, schedule) = (&row_of(host, (name, suffix), text), &schedule);
+    let first_name = Duties::first_name(host, name);
+    let key = &row_of(host, (&first_name, suffix), text);
+    let schedule = &schedule;
     let (mut started, mut problem) = (None, None);
     loop {
         let advance = |tx: Tx| async move {
@@ -111,7 +122,7 @@ pub(super) async fn run(
             rfc3339(Wall(due.0 - due.0 % 1_000)),
             Trace::root(world, host.settings.sampling_rate.get()),
         );
-        let id = format!("{name}-{}{suffix}", time.replace(['-', ':'], ""));
+        let id = format!("{first_name}-{}{suffix}", time.replace(['-', ':'], ""));
         let starting = async {
             let input = input
                 .as_ref()

@@ -4,7 +4,10 @@
 //! so an event that is delivered again during an upgrade starts nothing. The instance has its stream as a tag. An event of another
 //! stream that finds the usual id taken gets one that includes its stream.
 
-use super::topics::{Started, find, start};
+use super::{
+    duties::Duties,
+    topics::{Started, find, start},
+};
 use crate::engine::short_hash;
 use outrigger_kernel::Wall;
 use outrigger_resources::json::Json;
@@ -32,8 +35,9 @@ impl StreamEvent {
         input: &Json,
         mut tags: BTreeMap<String, String>,
     ) -> Result<(), Fault> {
+        let first_name = Duties::first_name(host, name);
         let own_id =
-            format!("{name}-{}", short_hash([usual_id.as_bytes(), self.stream.as_bytes()]));
+            format!("{first_name}-{}", short_hash([usual_id.as_bytes(), self.stream.as_bytes()]));
         // This comes first, because a purge may have freed the usual id since.
         if find(host, &own_id).await?.is_some() {
             return Ok(());

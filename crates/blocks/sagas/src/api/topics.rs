@@ -4,14 +4,14 @@ use super::{
     duties::{Duties, Duty, Stages},
     stream_events::StreamEvent,
 };
-use crate::{EXTENSION, engine::short_hash};
+use crate::{EXTENSION, engine::short_hash, tables::Names};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
     AnyBroker, Consumer, Delivery, EventIdentity, SubscribeOptions, SubscriptionHandle, Verdict,
     api::{GroupConflict, HandledBy, PubsubComponent, ReservedTopics, in_process, retry_policy},
 };
-use outrigger_kernel::{BoxFuture, Deadline, Wall, non_default_namespace};
+use outrigger_kernel::{BoxFuture, Wall, non_default_namespace};
 use outrigger_resources::{
     json::{Json, without_bom},
     saga::{TopicName, Trigger},
@@ -59,7 +59,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
         },
         Duty::Trigger { name, suffix, trigger, .. } => {
             let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
-            (topic, format!("{name}{suffix}"), dead_letter_topic.clone())
+            (topic, Duties::first_name(host, name) + suffix, dead_letter_topic.clone())
         }
     };
     let Some(mut reloads) = Duties::of(host).map(|it| it.versions.subscribe()) else { return };
@@ -131,6 +131,32 @@ async fn until_app_subscribes(host: &Host, TopicName { pubsub, topic }: &TopicNa
     }
 }
 
+/// Waits until a [reserved](ReservedTopics) topic may be read.
+async fn await_app(
+    host: &Host,
+    pubsub: &str,
+    topic: &str,
+    since: Wall,
+) -> Result<(), GroupConflict> {
+    while let Some(conflict) = ReservedTopics::against_runtime(host, pubsub, topic) {
+        let waited = host.world.wall().since(since);
+        match conflict {
+            GroupConflict::Undecided if waited < APP_STARTS_WITHIN => {
+                host.world.sleep(PAUSE).await;
+            }
+            GroupConflict::Undecided if ReservedTopics::gives_up_on_app(host, pubsub, waited) => {
+                tracing::warn!(
+                    app_id = &*host.app_id,
+                    "{conflict}; {pubsub}/{topic} is read all the same, unless you pass --strict-resources"
+                );
+                break;
+            }
+            _ => return Err(conflict),
+        }
+    }
+    Ok(())
+}
+
 async fn subscribe(
     reader: &Arc<Reader>,
     component: Option<Arc<PubsubComponent>>,
@@ -146,14 +172,7 @@ async fn subscribe(
             "the scopes of the component do not allow the app to subscribe to it".to_owned()
         );
     }
-    let world = &*reader.host.world;
-    let patience = Deadline::after(world, APP_STARTS_WITHIN);
-    while let Some(conflict) = ReservedTopics::against_runtime(&reader.host, pubsub, topic) {
-        if !matches!(conflict, GroupConflict::Undecided) || patience.expired(world.mono()) {
-            return Err(conflict.to_string());
-        }
-        world.sleep(PAUSE).await;
-    }
+    await_app(&reader.host, pubsub, topic, since).await.map_err(|it| it.to_string())?;
     let embedded = match &component.broker {
         AnyBroker::Embedded(broker) => Some(broker),
         AnyBroker::External(_) => None,
@@ -279,8 +298,9 @@ impl Reader {
             None
         };
         let parts = [identity.topic, identity.source, identity.id, suffix.to_owned()];
+        let first_name = Duties::first_name(host, name);
         let default_id =
-            || Ok(format!("{name}-{}", short_hash(parts.each_ref().map(String::as_bytes))));
+            || Ok(format!("{first_name}-{}", short_hash(parts.each_ref().map(String::as_bytes))));
         let id = id.as_ref().map_or_else(default_id, |id| id.text(&scope));
         let input =
             input.as_ref().map_or_else(|| Ok(event["data"].clone()), |input| input.value(&scope));
@@ -351,14 +371,34 @@ pub(super) async fn start(
     let workflows = api::find(host, None)?;
     match api::start_once((host, trace), &workflows, None, start).await {
         Ok(_) => Ok(Started::Now),
-        Err(fault) if fault.http() == http::StatusCode::CONFLICT => match find(host, &id).await? {
-            Some(Found { instance, .. }) if instance.name != name => {
-                Err(malformed(&format!("the id {id} belongs to an instance of {}", instance.name)))
+        Err(fault) if fault.http() == http::StatusCode::CONFLICT => {
+            let earlier = find(host, &id).await?.map(Box::new);
+            if let Some(Found { instance, .. }) = earlier.as_deref()
+                && !is_same(host, name, &instance.name).await?
+            {
+                return Err(malformed(&format!(
+                    "the id {id} belongs to an instance of {}",
+                    instance.name
+                )));
             }
-            earlier => Ok(Started::Before(earlier.map(Box::new))),
-        },
+            Ok(Started::Before(earlier))
+        }
         Err(fault) => Err(fault),
     }
+}
+
+/// Whether `other` is the saga or workflow `name`, be it before or after a rename.
+async fn is_same(host: &Host, name: &str, other: &str) -> Result<bool, Fault> {
+    let is_loaded =
+        |name: &str| host.components.load().workflows.iter().any(|it| it.head.name == name);
+    if name == other || (is_loaded(name) && is_loaded(other)) {
+        return Ok(name == other);
+    }
+    let Some(duties) = Duties::of(host) else { return Ok(false) };
+    // Only the store knows a name that another runtime has just introduced.
+    let names = Names::read(duties.sagas.space(), &host.storage_name()).await;
+    let names = names.map_err(|it| api::fault(&super::codes::SAGA, &WorkflowError::from(it)))?;
+    Ok(names.first(name) == names.first(other))
 }
 
 /// The instance `id` of a saga or a workflow, with its input.
