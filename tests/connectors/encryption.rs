@@ -4,8 +4,10 @@ use crate::state::dapr;
 use anyhow::{Result, anyhow, ensure};
 use outrigger_tests::{
     Start,
+    orders::post,
     servers::{Postgres, Redis},
     tools,
+    wait::SOON,
 };
 use serde_json::json;
 use std::process::Command;
@@ -165,4 +167,27 @@ fn an_embedded_counter_from_before_the_key_is_encrypted() -> Result<()> {
         assert_eq!(node.get(COUNTER)?.json()["value"], 5);
     }
     Ok(())
+}
+
+#[test]
+fn a_renamed_store_does_not_start_without_its_key() -> Result<()> {
+    let server = Redis::start(&[])?;
+    let address = server.address();
+    let start = |name: &str, more: &[(&str, &str)]| {
+        let entries = [&[("redisHost", &*address)], more].concat();
+        let store = outrigger_tests::components::component(name, "state.redis", "v1", &entries);
+        Start::sidecar("sealed").resource("store.yaml", &store)
+    };
+    let key = [("primaryEncryptionKey", KEY)];
+    let mut first = start("cards", &key).ready()?;
+    post(&first, "/v1.0/state/cards", &json!([{ "key": "card", "value": 4111 }]))?;
+    first.stop()?;
+
+    let mut refused = start("wallet", &[]).launch()?;
+    assert!(!refused.wait(SOON)?.success());
+    assert!(refused.log().contains("store wallet is encrypted"), "{}", refused.log());
+
+    assert_eq!(start("wallet", &key).ready()?.get("/v1.0/state/wallet/card")?.json(), 4111);
+    let plain = start("wallet", &[("allowUnencrypted", "true")]).ready()?;
+    post(&plain, "/v1.0/state/wallet", &json!([{ "key": "note", "value": 1 }]))
 }
