@@ -69,6 +69,17 @@ impl Actors {
     /// It returns when the slots are handed over. [`Actors::drain`] waits for the turns that go on.
     pub async fn host(
         &self,
+        app: (Arc<dyn App>, &str),
+        types: BTreeMap<String, TypeSettings>,
+        stop: CancellationToken,
+    ) {
+        self.host_after(async {}, app, types, stop).await;
+    }
+
+    /// The same, but it takes no slot until `first` is done. Calls wait meanwhile.
+    pub(crate) async fn host_after(
+        &self,
+        first: impl Future<Output = ()>,
         (app, instance): (Arc<dyn App>, &str),
         types: BTreeMap<String, TypeSettings>,
         stop: CancellationToken,
@@ -110,11 +121,11 @@ impl Actors {
             }
             Ok::<_, StoreFault>(())
         };
-        if stop
-            .run_until_cancelled(Box::pin(until_done(shared.world(), "actors", prepare)))
-            .await
-            .is_some()
-        {
+        let preparing = async {
+            first.await;
+            until_done(shared.world(), "actors", prepare).await;
+        };
+        if stop.run_until_cancelled(Box::pin(preparing)).await.is_some() {
             self.is_app_new.fetch_and(!is_new, Relaxed);
             let noting = async {
                 loop {

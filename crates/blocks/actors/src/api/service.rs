@@ -110,9 +110,6 @@ impl Service {
 
     /// Warns if actors find another state here than at their other hosts.
     async fn warn_of_other_state(&self, types: Vec<String>) {
-        if let Some(host) = self.host.upgrade().filter(|_| !types.is_empty()) {
-            self.note_store(&host).await;
-        }
         let shared = &self.actors.shared;
         for r#type in types {
             let members = shared.slots(&r#type).status().await.unwrap_or_default().members;
@@ -228,7 +225,13 @@ impl Service {
                     types = types.keys().cloned().collect::<Vec<_>>().join(", "),
                     "the app hosts actors"
                 );
-                Box::pin(self.actors.host(app.clone(), types.clone(), stay.clone())).await;
+                let noting = Box::pin(async {
+                    if let Some(host) = self.host.upgrade() {
+                        self.note_store(&host).await;
+                    }
+                });
+                Box::pin(self.actors.host_after(noting, app.clone(), types.clone(), stay.clone()))
+                    .await;
                 if self.leaving.is_cancelled() {
                     Box::pin(self.actors.finish_turns(app, types)).await;
                 }

@@ -79,10 +79,11 @@ impl Service {
             let before = tx.get(&STORES, key).await?.map(|(it, _)| it);
             if before.as_ref() != Some(own) {
                 tx.put(&STORES, key, own, None);
+                tx.making_room();
             }
             Ok::<_, TransactError<StoreFault>>(before.filter(|it| is_other_store(it, own)))
         };
-        // New pods rely on the record, so an outage of the store must not leave it unwritten.
+        // New pods rely on the record, so no actor runs before it is written, and a full store takes it too.
         let record = || shared.space.transact(shared.deadline(), swap);
         let before = until_done(&*host.world, "store of actors", record).await.0?;
         tracing::warn!(
