@@ -116,6 +116,7 @@ impl Shared {
                 Ok(all) if !all.has(id) => return,
                 Ok(all) => {
                     self.backlog().member_until = Some(sent_at.plus(LEASE));
+                    self.backlog().leads = all.is_led_by(id);
                     self.changed.notify_one();
                     let count = |one: &Member| (*one, missed.get(one).map_or(1, |times| times + 1));
                     missed = all.members.iter().map(count).collect();

@@ -80,6 +80,8 @@ struct Shared {
     component: String,
     /// The runtime's own store, once the publisher is in use.
     registry: SetOnce<Space>,
+    /// What other publishers have left before this time has been published.
+    drained_until: watch::Sender<Wall>,
     lost_shards: watch::Sender<BTreeSet<String>>,
     /// The start of the keys of the component's state.
     key_prefix: String,
@@ -102,6 +104,8 @@ struct Backlog {
     started: Wall,
     /// Until when the others cannot have removed it from the list of members; `None` if it was never in there.
     member_until: Option<Mono>,
+    /// Whether it is the member that publishes what others have left.
+    leads: bool,
     /// The time and the sequence number in the newest key.
     newest: (u64, u32),
     /// The keys of records that are queued, or whose transaction is under way. A scan passes over them.
@@ -156,6 +160,7 @@ impl OutboxPublisher {
             app: app.to_owned(),
             component: component.to_owned(),
             registry: SetOnce::new(),
+            drained_until: watch::Sender::default(),
             lost_shards: watch::Sender::default(),
             key_prefix,
             backlog: Mutex::new(Backlog::new(&*world)),

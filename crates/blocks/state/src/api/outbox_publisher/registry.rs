@@ -1,7 +1,7 @@
 //! A row in the runtime's own store for each outbox that may have records. It is how they are found after a change of the files,
 //! and how an autoscaler learns that an app without instances has to run.
 
-use super::{OutboxPublisher, Shared};
+use super::{OutboxPublisher, Shared, TIMEOUT};
 use crate::{
     ExternalStore, GetError,
     tables::{OPEN_OUTBOXES, OpenOutbox},
@@ -115,6 +115,31 @@ impl Shared {
         }
     }
 
+    /// Takes back what a publisher has [registered at its close](Self::register_at_close), once its records are published.
+    pub(super) async fn register_drains(&self, topic: &str) -> Infallible {
+        let mut drains = self.drained_until.subscribe();
+        let space = self.registry.wait().await;
+        let attend = |tx: Tx| async move {
+            if let Some(stored) = tx.get_raw(&self.row()).await?
+                && self.has_drained(&OpenOutbox::decode_record(stored.bytes)?)
+            {
+                tx.write(self.put_row(space, topic, Some(ATTENDED_FOR)));
+            }
+            Ok::<_, TransactError<StoreFault>>(())
+        };
+        let write = || space.transact(Deadline::after(&*self.world, TIMEOUT), attend);
+        while drains.changed().await.is_ok() {
+            // That publisher writes its row after it has left the members.
+            self.world.sleep(CLOSED_WITHIN).await;
+            Box::pin(until_done(&*self.world, "outbox registry", write)).await;
+        }
+        std::future::pending().await
+    }
+
+    fn has_drained(&self, row: &OpenOutbox) -> bool {
+        row.attended_until_ms.is_some_and(|end| end < self.drained_until.borrow().0)
+    }
+
     /// This was the last publisher, and it has left no record.
     pub(super) async fn unregister(&self) {
         let Some(space) = self.registry.get() else { return };
@@ -122,13 +147,14 @@ impl Shared {
             let Some(stored) = tx.get_raw(&self.row()).await? else { return Ok(()) };
             let row = OpenOutbox::decode_record(stored.bytes)?;
             // Another publisher may just have left records, of which this one has not heard.
-            if row.attended_until_ms.is_none_or(|end| end > space.now().0) {
+            if row.attended_until_ms.is_none_or(|end| end > space.now().0) || self.has_drained(&row)
+            {
                 tx.write(Write::Delete { key: self.row() });
             }
             Ok::<_, TransactError<StoreFault>>(())
         };
         let deadline = Deadline::after(&*self.world, CLOSED_WITHIN);
-        // If this fails, the row only causes a search, a warning or a needless start.
+        // If this fails, the outbox counts as that of a crashed publisher.
         drop(within(&*self.world, deadline, space.transact(deadline, delete)).await);
     }
 

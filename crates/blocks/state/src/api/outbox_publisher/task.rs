@@ -60,6 +60,8 @@ struct Task<'a> {
     unstored: BTreeMap<String, Change>,
     /// When the next scan is due, if the last one has found no reason for an earlier one.
     idle_scan_at: Option<Mono>,
+    /// When the last scan began, by the registry's clock, if it has looked for the records of others too.
+    led_scan_at: Option<Wall>,
 }
 
 /// The publisher is closing, and does not wait for a failure to end.
@@ -90,6 +92,7 @@ pub(super) async fn run(
         biased;
         never = shared.watch_shards() => match never {},
         never = shared.stay_registered(&topic) => match never {},
+        never = shared.register_drains(&topic) => match never {},
         remainder = publish_until_closed(&shared, broker, &topic) => remainder,
     };
     let was_last = shared.leave().await;
@@ -117,6 +120,7 @@ async fn publish_until_closed(shared: &Shared, broker: AnyBroker, topic: &str) -
             published: VecDeque::new(),
             unstored: BTreeMap::new(),
             idle_scan_at: None,
+            led_scan_at: None,
         };
         tokio::select! {
             biased;
@@ -142,6 +146,11 @@ impl Task<'_> {
             let wait = scan_at.map_or(SCAN_PAUSES.2, |at| at.since(world.mono()));
             if wait.is_zero() && !is_behind && !closing.is_cancelled() {
                 drop(self.scan().await?);
+            }
+            if self.is_drained()
+                && let Some(time) = self.led_scan_at.take()
+            {
+                self.shared.drained_until.send_replace(time);
             }
             self.clean_pointers(world.mono()).await;
             let batch = self.dequeue();
@@ -242,6 +251,7 @@ impl Task<'_> {
             // Records that overflowed are younger than those in the queue, and wait for a later scan.
             backlog.has_overflowed &= !backlog.queue.is_empty();
             backlog.scan_at = None;
+            self.led_scan_at = shared.registry.get().filter(|_| backlog.leads).map(Space::now);
             if backlog.has_overflowed { Wall(0) } else { Wall(backlog.newest.0) }
         };
         // A shard may be back.

@@ -503,3 +503,29 @@ async fn events_that_one_of_two_stopping_publishers_leaves_count_if_they_can_be_
         assert_eq!(unattended_outboxes(space, &app).await.unwrap(), expected, "{can_list}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn events_that_another_publisher_has_taken_over_no_longer_count() {
+    let systems = Systems::new(0);
+    let space = systems.store.space();
+    let app = outrigger_server::storage_name("", "app");
+    let [failing, heir, last] = [(); 3].map(|()| systems.start(true).0);
+    for publisher in [&failing, &heir, &last] {
+        publisher.register_in(space);
+    }
+    // By then, the periodic writes of the row are ten minutes apart.
+    systems.after(1_300).await;
+    *systems.refused.lock().unwrap() = "paid";
+    systems.commit(&failing, ("k", "paid"), true).await;
+    systems.after(1).await;
+    failing.close().await;
+    systems.after(10).await;
+    assert_eq!(unattended_outboxes(space, &app).await.unwrap(), 1);
+
+    *systems.refused.lock().unwrap() = "nothing";
+    assert_eq!(systems.after(40).await, ["paid"]);
+    heir.close().await;
+    last.close().await;
+    systems.after(700).await;
+    assert_eq!(unattended_outboxes(space, &app).await.unwrap(), 0);
+}
