@@ -3,12 +3,15 @@
 use super::Selection;
 use outrigger_kubernetes::feed::Content;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Write},
     path::{Path, PathBuf},
 };
 use tempfile::NamedTempFile;
+
+/// The extension of the file with the [keys that were passed over](super::Feed::passed_over).
+const PASSED_OVER: &str = "passed-over";
 
 /// Makes `folder` hold the files of `selection`. `written` is what it holds now, if that is known.
 pub(super) fn write(
@@ -46,6 +49,14 @@ pub(super) fn write_copy(folder: &Path, selection: &Selection) -> io::Result<()>
     let copy = copy_of(folder);
     // An outdated copy would bring back what has been revoked.
     replace(&copy, &serde_json::to_vec(selection)?).inspect_err(|_| drop(fs::remove_file(&copy)))
+}
+
+pub(super) fn read_passed_over(folder: &Path) -> Option<BTreeSet<String>> {
+    serde_json::from_slice(&fs::read(folder.with_extension(PASSED_OVER)).ok()?).ok()
+}
+
+pub(super) fn write_passed_over(folder: &Path, keys: &BTreeSet<String>) -> io::Result<()> {
+    replace(&folder.with_extension(PASSED_OVER), &serde_json::to_vec(keys)?)
 }
 
 fn copy_of(folder: &Path) -> PathBuf {

@@ -3,13 +3,14 @@
 //! `receive.rs` keeps the newest set that the controller offers. `start.rs`, and later `plan.rs` with `reload/fed.rs`, choose a
 //! version of each resource. That choice is *staged*: written into a folder in memory, where the loader and the checks read it like
 //! any other. Only the task that reads the folder writes it, so no file is ever seen half written. `records.rs` keeps the
-//! choices of an app's pods from leaving data behind.
+//! choices of an app's pods from leaving data behind, and `siblings.rs` asks the running pods what no record can tell.
 
 mod folder;
 pub(crate) mod plan;
 mod receive;
 pub(crate) mod records;
 mod redact;
+pub(crate) mod siblings;
 pub(crate) mod start;
 #[cfg(test)]
 mod tests;
@@ -33,7 +34,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
 };
 use tokio::sync::watch;
 
@@ -91,6 +92,10 @@ impl Rejection {
     pub(crate) fn of(key: &str, reason: impl Into<String>) -> Self {
         Self { key: Some(key.to_owned()), reason: reason.into(), cause: Cause::Failure }
     }
+
+    fn objection(key: &str, reason: String) -> Self {
+        Self { cause: Cause::Objection, ..Self::of(key, reason) }
+    }
 }
 
 pub(crate) struct Feed {
@@ -102,6 +107,10 @@ pub(crate) struct Feed {
     /// The last report, and the connection that it is for.
     report: watch::Sender<Option<(u64, Report)>>,
     state: Mutex<State>,
+    /// What the sidecar runs. The staged resources may be those of a trial.
+    in_force: watch::Sender<Selection>,
+    /// Whether hot reload is off.
+    pub(crate) ignores_changes: AtomicBool,
 }
 
 #[derive(Default)]
@@ -127,6 +136,8 @@ impl Feed {
             received: watch::Sender::new(None),
             is_pod_ready: watch::Sender::new(true),
             report: watch::Sender::new(None),
+            in_force: watch::Sender::default(),
+            ignores_changes: AtomicBool::new(false),
             state: Mutex::new(State {
                 staged: folder::read_copy(&settings.folder),
                 ..State::default()
@@ -182,13 +193,25 @@ impl Feed {
         Ok(Staged { loaded, configuration, issues })
     }
 
-    /// Whether this pod has run any resources yet.
-    pub(crate) fn has_copy(&self) -> bool {
-        folder::read_copy(&self.settings.folder).is_some()
+    /// The keys of the resources that this pod had to start with in an older version; `None` at its first start.
+    pub(crate) fn passed_over(&self) -> Option<BTreeSet<String>> {
+        folder::read_passed_over(&self.settings.folder)
     }
 
-    /// Keeps `selection` for a restart of the container.
+    /// Keeps those keys for a restart of the container.
+    pub(crate) fn keep_passed_over(&self, keys: &BTreeSet<String>) {
+        if let Err(error) = folder::write_passed_over(&self.settings.folder, keys) {
+            tracing::warn!(%error, "cannot note which resources have yet to change");
+        }
+    }
+
+    fn in_force(&self, key: &str) -> Option<Arc<Version>> {
+        self.in_force.borrow().get(key).cloned()
+    }
+
+    /// Keeps `selection`, which is in force, for other pods' questions and for a restart of the container.
     pub(crate) fn keep_copy(&self, selection: &Selection) {
+        self.in_force.send_replace(selection.clone());
         if let Err(error) = folder::write_copy(&self.settings.folder, selection) {
             tracing::warn!(%error, "cannot keep a copy of the resources; a restart will wait for the controller");
         }

@@ -6,7 +6,10 @@
 
 use super::{Received, Rejection, Selection, component_key, default_name, is_of_kind};
 use outrigger_kubernetes::feed::Version;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Another version of a resource, or its removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +62,11 @@ impl Plan {
     /// Whether all that is left to try has been refused before.
     pub(crate) fn is_settled(&self) -> bool {
         self.wanted().iter().flatten().all(|it| self.reason(it).is_some())
+    }
+
+    /// The keys of the resources that have yet to change.
+    pub(crate) fn outdated(&self) -> BTreeSet<String> {
+        self.wanted().into_iter().flatten().map(|it| it.key).collect()
     }
 
     /// What is in force after `changes`.

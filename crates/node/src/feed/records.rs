@@ -1,34 +1,34 @@
-//! Keeps the pods of an app from leaving its data behind. Only the shared store decides, so it does not matter in which order
+//! Keeps the pods of an app from leaving its data behind. The shared store decides, so it does not matter in which order
 //! changes, pods and statuses arrive.
 //!
 //! | the store has | a new pod | until |
 //! |---|---|---|
 //! | work in an outbox or a write queue | must pass it on | a pod that had that queue has [handed it over](crate::reload::handover) |
 //! | the name of the actors' store | must give it to actors | an operator allows leftovers |
-//! | the name of a replaced default component | does not get that default | for good |
+//! | the name of a replaced default component | does not get that default | an operator allows leftovers |
 //!
 //! The records also hold for an app that seems stopped, since a silent pod may still run.
 
-use super::{Cause, Rejection, Selection, component_key};
+use super::{
+    Cause, Rejection, Selection, component_key,
+    siblings::{Question, Siblings},
+};
 use crate::{
-    Node,
-    components::backend::Backend,
-    leftovers::{LEFT_BEHIND, is_revoked},
-    resources::{DEFAULTS, Loaded},
+    Node, components::backend::Backend, leftovers::LEFT_BEHIND, resources::DEFAULTS,
     settings::app::AppSettings,
 };
 use outrigger_actors::api::{forget_store, recorded_store};
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{Space, StoreFault};
+use outrigger_keyspace::Space;
 use outrigger_server::{Components, storage_name};
 use outrigger_state::api::{
     factory::actor_store::among,
     history::{History, UnservedQueue, queues, unserved_queues},
 };
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
 const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
-const ALLOW_LEFTOVERS: &str = "dapr.io/env: OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS=true";
+pub(super) const ALLOW_LEFTOVERS: &str = "dapr.io/env: OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS=true";
 
 /// The records of one app. An error of a method means that the store is away, and is no fault of any resource.
 pub(crate) struct Records<'a> {
@@ -37,6 +37,15 @@ pub(crate) struct Records<'a> {
     storage_name: String,
     /// Without a store, the components that need one report the error.
     space: Option<Space>,
+}
+
+/// Whether a new pod may start.
+pub(super) enum Verdict {
+    /// If it does, it releases the `drained` queues for the pods without hot reload, which never leave one themselves.
+    Allowed {
+        drained: Vec<String>,
+    },
+    Refused(Rejection),
 }
 
 /// What a running pod has to record.
@@ -68,31 +77,52 @@ impl<'a> Records<'a> {
         self.ask(recorded_store(space, &self.storage_name)).await
     }
 
-    /// Why a new pod must not start with `components`, which are built from `loaded`.
-    pub(super) async fn objection(
+    pub(super) async fn siblings(&self) -> Result<Siblings<'a>, Rejection> {
+        self.ask(Siblings::find(self.node, &self.storage_name)).await
+    }
+
+    /// Whether a new pod may start with `components`. The queues of the components that are `excused` do not count.
+    pub(super) async fn judge(
         &self,
         components: &Components,
-        loaded: &Loaded,
-    ) -> Result<Option<Rejection>, Rejection> {
+        siblings: &Siblings<'_>,
+        excused: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<Verdict, Rejection> {
+        let mut drained = Vec::new();
         if self.node.settings.allows_leftovers {
-            return Ok(None);
+            return Ok(Verdict::Allowed { drained });
         }
         if let Err(objection) = check_actor_store(self.actor_store().await?.as_deref(), components)
         {
-            return Ok(Some(objection));
+            return Ok(Verdict::Refused(objection));
         }
-        let unserved = self.unserved(components).await?;
+        let mut unserved = self.unserved(components).await?;
         let released = self.history().await?.released;
-        let left = unserved
-            .into_iter()
-            .find(|it| !released.contains(&it.id) && !is_revoked(&it.name, components, loaded));
-        Ok(left.map(|UnservedQueue { name, content, .. }| Rejection {
-            key: Some(component_key(&name)),
-            reason: format!(
-                "{content} may wait in {name}, and these resources would leave them behind; let a pod with the former resources pass them on; to give them up, scale the app to zero and start it once with {ALLOW_LEFTOVERS} ({LEFT_BEHIND})"
-            ),
-            cause: Cause::Objection,
-        }))
+        unserved.retain(|it| !released.contains(&it.id) && !excused(&it.name));
+        for UnservedQueue { id, name, content, .. } in unserved {
+            let question = Question::MayLeave { name: name.clone(), id: id.clone() };
+            if siblings.ask(&question).await != Some(true) {
+                let reason = format!(
+                    "{content} may wait in {name}, and these resources would leave them behind; let a pod with the former resources pass them on; to give them up, scale the app to zero and start it once with {ALLOW_LEFTOVERS} ({LEFT_BEHIND})"
+                );
+                return Ok(Verdict::Refused(Rejection::objection(&component_key(&name), reason)));
+            }
+            drained.push(id);
+        }
+        Ok(Verdict::Allowed { drained })
+    }
+
+    /// Records that the app goes on without the queues with these ids.
+    pub(super) async fn release(&self, ids: &[String]) -> Result<(), Rejection> {
+        let release = |history: &mut History| ids.iter().for_each(|id| history.release(id));
+        self.update(&release).await.map(drop)
+    }
+
+    /// Lets the app have the default components with these names again.
+    pub(super) async fn restore_defaults(&self, names: &[String]) -> Result<(), Rejection> {
+        let restore =
+            |history: &mut History| history.replaced_defaults.retain(|it| !names.contains(it));
+        self.update(&restore).await.map(drop)
     }
 
     /// Lets later pods start with `components` too, whatever those leave behind.
@@ -103,9 +133,8 @@ impl<'a> Records<'a> {
             self.ask(forget_store(space, &self.storage_name)).await?;
         }
         let unserved = self.unserved(components).await?;
-        let release =
-            |history: &mut History| unserved.iter().for_each(|it| history.release(&it.id));
-        self.update(&release).await.map(drop)
+        let ids = Vec::from_iter(unserved.into_iter().map(|it| it.id));
+        self.release(&ids).await
     }
 
     /// Records that this pod runs `components`, which are built from `selection`. Returns `None` if that is no news.
@@ -115,6 +144,10 @@ impl<'a> Records<'a> {
         components: &Components,
         selection: &Selection,
     ) -> Result<Option<History>, Rejection> {
+        if usage.is_recorded {
+            // A later record must not take back a default that an operator has restored.
+            usage.replaced_defaults.retain(|name| selection.contains_key(&component_key(name)));
+        }
         let own = self.space.as_ref().map(|it| queues(it, components)).unwrap_or_default();
         usage.is_recorded &= usage.queues == own;
         usage.queues.extend(own.iter().cloned());
@@ -152,9 +185,9 @@ impl<'a> Records<'a> {
         self.ask(History::update(space, &self.storage_name, deadline, change)).await
     }
 
-    async fn ask<T>(
+    async fn ask<T, E: Display>(
         &self,
-        request: impl Future<Output = Result<T, StoreFault>>,
+        request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, Rejection> {
         let world = &*self.node.world;
         let deadline = Deadline::after(world, RESPONSE_WITHIN);
@@ -185,5 +218,5 @@ pub(crate) fn check_actor_store(
     let reason = format!(
         "its actors have their state in {used}; to leave that store, scale the app to zero until its resources are ready, and start it once with {ALLOW_LEFTOVERS}"
     );
-    Err(Rejection { key: Some(component_key(used)), reason, cause: Cause::Objection })
+    Err(Rejection::objection(&component_key(used), reason))
 }

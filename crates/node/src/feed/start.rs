@@ -1,27 +1,36 @@
 //! The first resources of a sidecar.
 //!
 //! A restarted container goes on with its copy. A new pod takes the newest version of each resource that works, and that the
-//! [records](super::records) allow. From an older version it then reloads, like any other pod. If a resource has
+//! [records](super::records) and its [siblings](super::siblings) allow. From an older version it then reloads, like any other pod. If a resource has
 //! none, the pod waits: it might otherwise run unprotected, keep data in the wrong place, or replace a pod that works.
 
 use super::{
     Feed, Rejection, Selection, Staged, component_key, default_name, left_out, receive,
-    records::Records,
+    records::{ALLOW_LEFTOVERS, Records, Verdict},
+    siblings::{Question, Siblings},
 };
 use crate::{
     Node,
     components::{self, Built},
-    leftovers::renamed_sagas,
+    leftovers::{is_revoked, renamed_sagas},
     logging::NOTICE,
-    reload::handover::ping,
+    reload::handover::{POSTPONED, ping},
     settings::app::AppSettings,
 };
-use outrigger_kubernetes::feed::Set;
+use futures_util::future::join_all;
+use outrigger_kernel::Deadline;
+use outrigger_kubernetes::feed::{Set, Version};
 use outrigger_resilience::Pauses;
+use outrigger_server::Components;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// Pods that do not respond for this long are taken to have crashed.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Why components do not respond, by name.
+type Failures = BTreeMap<String, String>;
 
 /// Connects to the controller, and waits until the resources of `app` can be built.
 pub(crate) async fn first_build(
@@ -30,7 +39,7 @@ pub(crate) async fn first_build(
     app: &AppSettings,
 ) -> (Staged, Built) {
     node.spawn_until_closed("feed", receive::run(Arc::clone(feed), Arc::clone(&node.world)));
-    let starter = Starter { feed, node, app };
+    let mut starter = Starter { feed, node, app, patience: None };
     let copy = feed.staged();
     let mut sets = feed.received.subscribe();
     let mut pauses = Pauses::new(FIRST_PAUSE, LONGEST_PAUSE);
@@ -69,11 +78,13 @@ struct Starter<'a> {
     feed: &'a Feed,
     node: &'a Node,
     app: &'a AppSettings,
+    /// Until when it waits for other pods that are silent.
+    patience: Option<Deadline>,
 }
 
 impl Starter<'_> {
     async fn build(&self, selection: &Selection) -> Result<(Staged, Built), Rejection> {
-        let Self { feed, node, app } = *self;
+        let Self { feed, node, app, .. } = *self;
         let staged = feed.read(node, app, selection).map_err(|it| feed.rejection(it))?;
         let built =
             Box::pin(components::build(node, app, &staged.configuration, &staged.loaded, None))
@@ -81,15 +92,18 @@ impl Starter<'_> {
         Ok((staged, built.map_err(|it| feed.rejection(it))?))
     }
 
-    async fn start(&self, choice: &mut Choice<'_>) -> Result<(Staged, Built), Rejection> {
+    async fn start(&mut self, choice: &mut Choice<'_>) -> Result<(Staged, Built), Rejection> {
         let records = Records::of(self.node, self.app);
+        if self.node.settings.allows_leftovers {
+            records.restore_defaults(&choice.set.defaults).await?;
+        }
         choice.replaced_defaults = records.history().await?.replaced_defaults;
         let (staged, built) = Box::pin(self.choose(choice, &records)).await?;
         if self.node.settings.allows_leftovers {
             records.give_up_leftovers(&built.components).await?;
         }
         for name in choice.set.defaults.iter().filter(|it| choice.replaced_defaults.contains(it)) {
-            tracing::warn!(target: NOTICE, "the app has no {name}: its Component was deleted, and the default does not take its place; declare it again");
+            tracing::warn!(target: NOTICE, "the app has no {name}: its Component was deleted, and the default does not take its place; declare it again, or start the app once with {ALLOW_LEFTOVERS}");
         }
         Ok((staged, built))
     }
@@ -103,56 +117,98 @@ impl Starter<'_> {
     }
 
     async fn choose(
-        &self,
+        &mut self,
         choice: &mut Choice<'_>,
         records: &Records<'_>,
     ) -> Result<(Staged, Built), Rejection> {
+        let siblings = records.siblings().await?;
         // The newest selection that is allowed, although a component of it does not work.
         let mut last_resort = None;
         loop {
             let selection = choice.selection()?;
-            let rejection = match self.build_new(&selection).await {
-                Ok((staged, built)) => {
-                    if let Some(objection) =
-                        records.objection(&built.components, &staged.loaded).await?
-                    {
-                        objection
-                    } else if let Some(doubt) = self.doubt(&built.components, choice).await {
-                        last_resort.get_or_insert(selection);
-                        doubt
-                    } else {
-                        return Ok((staged, built));
-                    }
+            let rejection = 'trial: {
+                let (staged, built) = match self.build_new(&selection).await {
+                    Ok(first) => first,
+                    Err(rejection) => break 'trial rejection,
+                };
+                let components = &built.components;
+                // Calls to a component that is left out fail, so nothing overtakes its work.
+                let excused = |name: &str| {
+                    choice.is_left_out(name) || is_revoked(name, components, &staged.loaded)
+                };
+                let drained = match records.judge(components, &siblings, &excused).await? {
+                    Verdict::Allowed { drained } => drained,
+                    Verdict::Refused(objection) => break 'trial objection,
+                };
+                let failures = self.ping_all(components, choice, &siblings).await;
+                if let Some(objection) = self.compare(&failures, choice, &siblings).await? {
+                    break 'trial objection;
                 }
-                Err(rejection) => rejection,
+                let Some(doubt) = choice.doubt(components, &failures) else {
+                    records.release(&drained).await?;
+                    return Ok((staged, built));
+                };
+                last_resort.get_or_insert((selection, drained));
+                doubt
             };
             if !choice.step_back(&rejection) {
-                return self.build_new(&last_resort.ok_or(rejection)?).await;
+                let (selection, drained) = last_resort.ok_or(rejection)?;
+                let first = self.build_new(&selection).await?;
+                records.release(&drained).await?;
+                return Ok(first);
             }
         }
     }
 
-    /// A changed component that does not work. Running pods refuse such a change, and a new pod must not part from them.
-    async fn doubt(
+    /// Pings the components that may have changed. Beside other pods that is all of them: a changed Secret makes no second version.
+    async fn ping_all(
         &self,
-        components: &outrigger_server::Components,
+        components: &Components,
         choice: &Choice<'_>,
-    ) -> Option<Rejection> {
-        let is_doubted =
-            |key: &String| choice.set.offers.get(key).is_some_and(|it| it.versions.len() > 1);
-        let unserved = left_out(components).find(|it| it.key.as_ref().is_some_and(is_doubted));
-        if unserved.is_some() {
-            return unserved;
-        }
+        siblings: &Siblings<'_>,
+    ) -> Failures {
+        let mut pings = Vec::new();
         for (name, probe) in &components.probes {
-            let key = component_key(name);
-            if is_doubted(&key)
-                && let Err(why) = ping(&*self.node.world, Some(probe)).await
-            {
-                return Some(Rejection::of(&key, self.feed.redact(&why)));
+            if !siblings.is_empty() || choice.has_older(&component_key(name)) {
+                pings.push(async move {
+                    let why = ping(&*self.node.world, Some(probe)).await.err()?;
+                    Some((name.clone(), self.feed.redact(&why)))
+                });
             }
         }
-        None
+        join_all(pings).await.into_iter().flatten().collect()
+    }
+
+    /// Objects to a component that fails here, and works in a pod that has another version. In an outage, it works in none.
+    async fn compare(
+        &mut self,
+        failures: &Failures,
+        choice: &Choice<'_>,
+        siblings: &Siblings<'_>,
+    ) -> Result<Option<Rejection>, Rejection> {
+        let world = &*self.node.world;
+        for (name, why) in failures {
+            let key = component_key(name);
+            let Some(version) = choice.required_version(&key) else { continue };
+            let question = Question::works_otherwise(name, version, world.random());
+            let Some(works) = siblings.ask(&question).await else {
+                let end = self.patience.get_or_insert_with(|| Deadline::after(world, SILENCE_MAX));
+                if end.expired(world.mono()) {
+                    break;
+                }
+                let reason =
+                    format!("the app's other pods do not respond, and neither does {name}: {why}");
+                return Err(Rejection::of(&key, reason));
+            };
+            self.patience = None;
+            if works {
+                let reason = format!(
+                    "the component {name} works in another pod, and would not with its new settings: {why} ({POSTPONED})"
+                );
+                return Ok(Some(Rejection::objection(&key, reason)));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -179,6 +235,28 @@ impl<'a> Choice<'a> {
 
     fn position(&self, key: &str) -> usize {
         self.skipped.get(key).copied().unwrap_or_default()
+    }
+
+    fn has_older(&self, key: &str) -> bool {
+        self.set.offers.get(key).is_some_and(|it| it.versions.len() > 1)
+    }
+
+    /// The chosen version of a resource that the pod cannot do without.
+    fn required_version(&self, key: &str) -> Option<&Arc<Version>> {
+        self.set.offers.get(key).filter(|it| !it.item.is_optional)?.versions.get(self.position(key))
+    }
+
+    /// Whether the component exists, and the pod does without it for lack of a version.
+    fn is_left_out(&self, name: &str) -> bool {
+        self.set.offers.get(&component_key(name)).is_some_and(|it| it.versions.is_empty())
+    }
+
+    /// A component that does not work, and whose older version may.
+    fn doubt(&self, components: &Components, failures: &Failures) -> Option<Rejection> {
+        let failed = failures.iter().map(|(name, why)| Rejection::of(&component_key(name), why));
+        left_out(components)
+            .chain(failed)
+            .find(|it| it.key.as_ref().is_some_and(|key| self.has_older(key)))
     }
 
     fn selection(&self) -> Result<Selection, Rejection> {

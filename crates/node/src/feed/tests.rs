@@ -1,6 +1,7 @@
 //! A node whose sets come from the test. It has no token, so it never connects.
 
 mod queues;
+mod servers;
 
 use super::{Feed, component_key, records::Records};
 use crate::{
@@ -29,6 +30,7 @@ use tokio::{
 const PATIENCE: Duration = Duration::from_secs(120);
 const STORE: &str = "state.in-memory";
 const ALLOW_LEFTOVERS: &[(&str, &str)] = &[("OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS", "true")];
+const NO_RELOAD: &[(&str, &str)] = &[("OUTRIGGER__RELOAD__ENABLED", "false")];
 
 struct Pod {
     node: Arc<Node>,
@@ -46,7 +48,7 @@ impl Pod {
     fn among(folder: &Path, name: &str, variables: &[(&str, &str)]) -> Self {
         let data = folder.join("data");
         let memory = folder.join(name);
-        std::fs::create_dir(&memory).unwrap();
+        std::fs::create_dir_all(&memory).unwrap();
         Self::with(
             &memory,
             &[],
@@ -329,6 +331,34 @@ async fn no_default_store_stands_in_for_a_declared_one() {
     new.defaults = vec!["statestore".to_owned(), "lockstore".to_owned()];
     new.send(&[]).await;
     assert_eq!(new.components(), ["lockstore"]);
+
+    for (name, variables) in [("asked", ALLOW_LEFTOVERS), ("later", &[])] {
+        let mut new = Pod::among(folder.path(), name, variables);
+        new.defaults = vec!["statestore".to_owned()];
+        new.send(&[]).await;
+        assert_eq!(new.components(), ["statestore"], "{name}");
+        // The first pod writes its record again.
+        pod.send(&[&component("lockstore", &[(1, &store("false"))])]).await;
+    }
+}
+
+#[tokio::test]
+async fn without_hot_reload_a_passed_over_resource_catches_up_once_even_after_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let good = store("false");
+    let at = |name: &str, generation: i64| component(name, &[(generation, &good)]);
+    let mut pod = Pod::among(folder.path(), "pod", NO_RELOAD);
+    pod.send(&[&component("a", &[(2, &store("perhaps")), (1, &good)]), &at("b", 1)]).await;
+
+    let memory = folder.path().join("restarted");
+    std::fs::create_dir(&memory).unwrap();
+    for file in ["resources.json", "resources.passed-over"] {
+        std::fs::copy(folder.path().join("pod").join(file), memory.join(file)).unwrap();
+    }
+    let mut restarted = Pod::among(folder.path(), "restarted", NO_RELOAD);
+    assert_eq!(refused(&restarted.send(&[&at("a", 3), &at("b", 2)]).await), ["Component/b"]);
+    restarted.send(&[&at("a", 4), &at("b", 2)]).await;
+    assert_eq!(restarted.generation("a"), 3);
 }
 
 #[tokio::test]

@@ -29,6 +29,7 @@ pub use sockets::connect;
 
 use super::{Node, cluster::ClusterFile};
 use crate::{
+    feed::siblings,
     home::Home,
     settings::{cluster::ClusterSettings, node::StoreHost},
     stop_request, topic_tail,
@@ -247,6 +248,11 @@ impl PeerProcesses {
         name != self.sockets.own() && self.sockets.is_gone(name).await
     }
 
+    /// Where this process [connects](connect) to `process`.
+    pub(crate) fn socket_of(&self, process: &str) -> std::io::Result<PathBuf> {
+        self.sockets.http_of(process)
+    }
+
     /// Passes an operator's request on to `process`.
     pub(super) fn forward(
         &self,
@@ -423,6 +429,7 @@ pub(crate) fn serve_http(
             RESUMABLE_EVENTS => serve_member_of_host,
             topic_tail::PROTOCOL => topic_tail::serve,
             forwarding::PROTOCOL => forwarding::serve,
+            siblings::PROTOCOL => siblings::serve,
             guests::PROTOCOL => guests::serve,
             relay_drain::PROTOCOL => relay_drain::serve,
             stop_request::PROTOCOL => stop_request::serve,

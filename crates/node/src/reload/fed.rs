@@ -17,8 +17,8 @@ use outrigger_resilience::Pauses;
 use outrigger_resources::Configuration;
 use outrigger_server::problems::Reported;
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, Weak},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use tokio::sync::watch;
@@ -30,7 +30,9 @@ const REFUSED: &str = "OUTR-0016";
 pub(super) fn start(node: &Arc<Node>, feed: &Arc<Feed>, known: Applied, follows: bool) {
     let mut plan = Plan::new(feed.staged().unwrap_or_default());
     plan.aim_at(feed.received.borrow().clone());
-    let passed_over = if feed.has_copy() { None } else { plan.next_attempt() };
+    let passed_over = feed.passed_over().unwrap_or_else(|| plan.outdated());
+    feed.keep_passed_over(&passed_over);
+    feed.ignores_changes.store(!follows, Relaxed);
     feed.keep_copy(&plan.in_force);
     let reloader = Reloader {
         feed: Arc::clone(feed),
@@ -39,7 +41,7 @@ pub(super) fn start(node: &Arc<Node>, feed: &Arc<Feed>, known: Applied, follows:
         known,
         plan,
         follows,
-        passed_over: passed_over.unwrap_or_default(),
+        passed_over,
         usage: Usage::default(),
         problem: None,
     };
@@ -55,8 +57,8 @@ struct Reloader {
     plan: Plan,
     /// Whether hot reload is on.
     follows: bool,
-    /// The newest versions, where this pod had to start with older ones. They apply even without hot reload.
-    passed_over: Vec<Change>,
+    /// The resources that this pod had to start with in an older version. They catch up even without hot reload.
+    passed_over: BTreeSet<String>,
     usage: Usage,
     /// Listed while a change is refused.
     problem: Option<Reported>,
@@ -99,7 +101,7 @@ impl Reloader {
                 break;
             }
             let changes = attempt.unwrap_or_default();
-            let follows = self.follows || changes.iter().all(|it| self.passed_over.contains(it));
+            let follows = self.follows;
             let sockets = sockets(node, &self.known.sidecar);
             let trial = async {
                 // Without a change, a pluggable component or a secret store may have become available.
@@ -109,8 +111,9 @@ impl Reloader {
                 {
                     return None;
                 }
-                let Self { feed, known, plan, delays, .. } = self;
-                let trial = Trial { node, feed, known, plan, changes: &changes, follows };
+                let Self { feed, known, plan, delays, passed_over, .. } = self;
+                let trial =
+                    Trial { node, feed, known, plan, changes: &changes, follows, passed_over };
                 Some(Box::pin(trial.run(delays)).await)
             };
             let outcome = tokio::select! {
@@ -159,6 +162,12 @@ impl Reloader {
         self.plan.succeed(changes);
         // First, so that a crash cannot bring back a store that this process has already left.
         self.feed.keep_copy(&self.plan.in_force);
+        let outdated = self.plan.outdated();
+        for change in changes.iter().filter(|it| !outdated.contains(&it.key)) {
+            if self.passed_over.remove(&change.key) {
+                self.feed.keep_passed_over(&self.passed_over);
+            }
+        }
         Box::pin(commit(node, &mut self.known, prepared)).await;
         Notice::plain(format!("resources reloaded: {}", parts.join(", "))).log();
         finish(node);

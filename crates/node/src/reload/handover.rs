@@ -81,7 +81,7 @@ pub(crate) async fn ping(world: &dyn World, probe: Option<&Probe>) -> Result<(),
 
 /// Waits until the work that is in `queue` now has left it. A store that does not answer may be the reason for the reload, and does not
 /// hold it up.
-async fn drain(world: &dyn World, queue: &dyn Queue) -> Result<(), Failure> {
+pub(crate) async fn drain(world: &dyn World, queue: &dyn Queue) -> Result<(), Failure> {
     let began = world.wall();
     let deadline = Deadline::after(world, DRAINED_WITHIN);
     while has_work(world, queue, began).await == Some(true) {

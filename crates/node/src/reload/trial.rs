@@ -17,7 +17,10 @@ use outrigger_kernel::Deadline;
 use outrigger_kubernetes::feed::key;
 use outrigger_server::Components;
 use outrigger_state::api::factory::actor_store::among;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 const SAGA: &str = "Saga";
 /// For how long a replica of the controller may lag without noticing. After that, an older generation is from a restore of etcd.
@@ -32,8 +35,10 @@ pub(super) struct Trial<'a> {
     pub(super) known: &'a Applied,
     pub(super) plan: &'a Plan,
     pub(super) changes: &'a [Change],
-    /// Whether hot reload is on for these changes.
+    /// Whether hot reload is on.
     pub(super) follows: bool,
+    /// The keys of the resources that change even without it.
+    pub(super) passed_over: &'a BTreeSet<String>,
 }
 
 impl Trial<'_> {
@@ -62,7 +67,7 @@ impl Trial<'_> {
 
     fn admit(&self, change: &Change, selection: &Selection) -> Result<(), Rejection> {
         let Change { key, version } = change;
-        if !self.follows && !is_of_kind(key, GATEWAY) {
+        if !self.follows && !self.passed_over.contains(key) && !is_of_kind(key, GATEWAY) {
             return Err(Rejection::of(key, "hot reload is off, so only new pods get this change"));
         }
         if version.is_none()

@@ -1,7 +1,7 @@
 //! New pods that learn of a change before the running ones do.
 #![cfg(feature = "redis")]
 
-use super::{ALLOW_LEFTOVERS, PATIENCE, Pod, component};
+use super::{ALLOW_LEFTOVERS, NO_RELOAD, PATIENCE, Pod, component};
 use crate::components::backend::Backend;
 use http::Method;
 use outrigger_command::client::Client;
@@ -16,17 +16,21 @@ const OUTBOX: [(&str, &str); 2] =
     [("outboxPublishPubsub", "events"), ("outboxPublishTopic", "orders")];
 
 /// A Redis that is down: its port refuses connections.
-struct Redis(TcpSocket);
+pub(super) struct Redis(TcpSocket);
 
 impl Redis {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         Self(socket)
     }
 
+    pub(super) fn address(&self) -> String {
+        self.0.local_addr().unwrap().to_string()
+    }
+
     fn spec(&self, type_name: &str, settings: &[(&str, &str)]) -> Value {
-        let host = self.0.local_addr().unwrap().to_string();
+        let host = self.address();
         spec(type_name, &[settings, &[("redisHost", host.as_str())]].concat())
     }
 }
@@ -64,8 +68,9 @@ async fn a_new_pod_keeps_an_outbox_that_has_events() {
     let redis = Redis::new();
     let broker = component("events", &[(1, &redis.spec("pubsub.redis", &[]))]);
     let old = spec("state.outrigger", &OUTBOX);
-    let mut first = Pod::among(folder.path(), "first", &[]);
+    let mut first = Pod::among(folder.path(), "first", NO_RELOAD);
     first.send(&[&broker, &component("a", &[(1, &old)])]).await;
+    first.node.join_registry().await;
     let save = json!({ "operation": "upsert", "request": { "key": "k", "value": 1 } });
     first.post("/v1.0/state/a/transaction", json!({ "operations": [save] })).await;
     first.until_queue_is_stored().await;
@@ -118,9 +123,29 @@ async fn only_a_pod_that_has_an_external_outbox_moves_it() {
     let mut waiting = Pod::among(folder.path(), "waiting", &[]);
     assert!(waiting.send(&[&broker, &component("a", &[(2, &moved)])]).await.waits.is_some());
     // It starts with the former version, and hands over although it does not follow changes.
-    let mut third = Pod::among(folder.path(), "third", &[("OUTRIGGER__RELOAD__ENABLED", "false")]);
+    let mut third = Pod::among(folder.path(), "third", NO_RELOAD);
     assert!(!third.node.settings.reload);
     third.send(&[&broker, &component("a", &[(2, &moved), (1, &old)])]).await;
     assert_eq!(third.generation("a"), 2);
     waiting.until(|| !waiting.components().is_empty()).await;
+}
+
+#[tokio::test]
+async fn an_outbox_that_is_left_out_or_taken_from_pods_without_hot_reload_stalls_no_rollout() {
+    let folder = tempfile::tempdir().unwrap();
+    let redis = Redis::new();
+    let broker = component("events", &[(1, &spec("pubsub.outrigger", &[]))]);
+    let mut first = Pod::among(folder.path(), "first", NO_RELOAD);
+    first.send(&[&broker, &component("a", &[(1, &redis.spec("state.redis", &OUTBOX))])]).await;
+    first.until_queue_is_stored().await;
+
+    let mut lacks_secret = component("a", &[]);
+    lacks_secret.item.is_optional = true;
+    let mut second = Pod::among(folder.path(), "second", NO_RELOAD);
+    assert_eq!(second.send(&[&broker, &lacks_secret]).await.waits, None);
+
+    let mut new = Pod::among(folder.path(), "new", NO_RELOAD);
+    assert!(new.send(&[&broker]).await.waits.is_some(), "no pod can be asked yet");
+    first.node.join_registry().await;
+    assert_eq!(new.send(&[&broker]).await.waits, None);
 }

@@ -1,0 +1,166 @@
+//! What a new pod asks the running pods of its app: only they still have the former settings of a component.
+//!
+//! They check when they are asked, so a response does not depend on whether they have heard of the change. A connection carries
+//! one [`Question`] as JSON, and then `true` or `false`.
+
+use super::{Feed, component_key};
+use crate::{
+    Node,
+    blocks::BLOCKS,
+    components::backend::Backend,
+    reload::handover::{drain, ping},
+};
+use bytes::Bytes;
+use futures_util::{SinkExt, StreamExt, future::try_join_all, stream::FuturesUnordered};
+use outrigger_coordination::{Registry, RegistryError};
+use outrigger_kernel::{BoxFuture, Deadline, within};
+use outrigger_kubernetes::feed::{Version, line};
+use outrigger_server::{Adopts, Components, idempotency::digest, storage_name};
+use outrigger_state::api::history::queues;
+use serde::{Deserialize, Serialize};
+use std::{
+    io,
+    sync::{Weak, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::UnixStream,
+};
+use tokio_util::codec::{Framed, LengthDelimitedCodec};
+
+/// The upgrade protocol of the connection.
+pub(crate) const PROTOCOL: &str = "outrigger-sibling-1";
+/// It exceeds the time that a pod takes for a ping or a drain.
+const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
+const MESSAGE_BYTES_MAX: usize = 64 << 10;
+/// How many pods are asked.
+const ASKED_MAX: usize = 32;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Question {
+    /// Does the component work with another version than the one that has this digest?
+    WorksOtherwise { name: String, salt: u64, digest: Vec<u8> },
+    /// Would this queue be handed over now, if hot reload were not off?
+    MayLeave { name: String, id: String },
+}
+
+impl Question {
+    pub(super) fn works_otherwise(name: &str, version: &Version, salt: u64) -> Self {
+        Self::WorksOtherwise { name: name.to_owned(), salt, digest: digest_of(version, salt) }
+    }
+}
+
+/// The files are left out, since another release of the controller may format them differently.
+fn digest_of(version: &Version, salt: u64) -> Vec<u8> {
+    let identity = line(&(salt, &version.uid, version.generation, &version.secrets));
+    digest([&identity[..]]).to_vec()
+}
+
+/// The other processes of an app. Some may have crashed.
+pub(super) struct Siblings<'a> {
+    node: &'a Node,
+    processes: Vec<String>,
+}
+
+impl<'a> Siblings<'a> {
+    /// Those of the app with the storage name `app`.
+    pub(super) async fn find(node: &'a Node, app: &str) -> Result<Self, RegistryError> {
+        let mut all = match node.engines.peers().and(node.engines.durable().ok().flatten()) {
+            Some(space) => Registry::new(space).processes().await?,
+            None => Vec::new(),
+        };
+        all.retain(|one| one.apps.iter().any(|it| storage_name(&it.namespace, &it.id) == app));
+        // The oldest are the most likely to have the former settings.
+        all.sort_by_key(|it| it.incarnation);
+        let processes = all.into_iter().take(ASKED_MAX).map(|it| it.instance.id).collect();
+        Ok(Self { node, processes })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.processes.is_empty()
+    }
+
+    /// Whether any of them says yes; `None` if there are some, and none responds.
+    pub(super) async fn ask(&self, question: &Question) -> Option<bool> {
+        let world = &*self.node.world;
+        let deadline = Deadline::after(world, RESPONSE_WITHIN);
+        let mut responses = FuturesUnordered::new();
+        for process in &self.processes {
+            responses.push(within(world, deadline, self.ask_one(process, line(question))));
+        }
+        let mut outcome = self.is_empty().then_some(false);
+        while let Some(response) = responses.next().await {
+            match response {
+                Ok(Ok(true)) => return Some(true),
+                Ok(Ok(false)) => outcome = Some(false),
+                // A sidecar of an earlier release.
+                Ok(Err(error)) if error.kind() == io::ErrorKind::Unsupported => {
+                    outcome = Some(false);
+                }
+                Ok(Err(_)) | Err(_) => {}
+            }
+        }
+        outcome
+    }
+
+    async fn ask_one(&self, process: &str, question: Bytes) -> io::Result<bool> {
+        let peers = self.node.engines.peers().ok_or(io::ErrorKind::NotConnected)?;
+        let socket = peers.socket_of(process)?;
+        let mut frames = framed(crate::peers::connect(&socket, PROTOCOL).await?);
+        frames.send(question).await?;
+        let response = frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
+        Ok(serde_json::from_slice(&response)?)
+    }
+}
+
+fn framed<S: AsyncRead + AsyncWrite>(stream: S) -> Framed<S, LengthDelimitedCodec> {
+    LengthDelimitedCodec::builder().max_frame_length(MESSAGE_BYTES_MAX).new_framed(stream)
+}
+
+/// Responds to the question on `stream`.
+pub(crate) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut frames = framed(stream);
+        let Some(Ok(frame)) = frames.next().await else { return };
+        let Ok(question) = serde_json::from_slice::<Question>(&frame) else { return };
+        let Some(node) = node.upgrade() else { return };
+        let components = node.local_hosts().first().map(|it| it.components.load_full());
+        let response = match node.feed().zip(components) {
+            Some((feed, components)) => respond(&node, feed, &components, question).await,
+            None => false,
+        };
+        // The other pod may have stopped waiting.
+        drop(frames.send(line(&response)).await);
+    })
+}
+
+async fn respond(node: &Node, feed: &Feed, components: &Components, question: Question) -> bool {
+    match question {
+        Question::WorksOtherwise { name, salt, digest } => {
+            let own = feed.in_force(&component_key(&name));
+            own.is_some_and(|it| digest_of(&it, salt) != digest)
+                && components.registered.iter().any(|it| it.name == name)
+                && ping(&*node.world, components.probes.get(&name)).await.is_ok()
+        }
+        Question::MayLeave { name, id } => {
+            let space = node.engines.space(Backend::Engine).ok();
+            feed.ignores_changes.load(Relaxed)
+                && space.is_some_and(|it| queues(&it, components).contains(&id))
+                && is_drained(node, components, &name).await
+        }
+    }
+}
+
+/// Waits a moment for the work that is stored under the component name `name`.
+async fn is_drained(node: &Node, components: &Components, name: &str) -> bool {
+    let none = Components::default();
+    let mut own =
+        Vec::from_iter(BLOCKS.iter().flat_map(|it| it.abandoned_queues(components, &none)));
+    own.retain(|queue| {
+        let adopted = components.of::<Adopts>().get(queue.component());
+        queue.component() == name || adopted.is_some_and(|it| it.name == name)
+    });
+    let drains = Vec::from_iter(own.iter().map(|queue| drain(&*node.world, &**queue)));
+    !drains.is_empty() && try_join_all(drains).await.is_ok()
+}
