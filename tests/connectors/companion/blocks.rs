@@ -108,3 +108,11 @@ fn an_event_without_retries_left_goes_back_to_a_broker_that_has_dead_letters() -
     }
     Ok(())
 }
+
+#[test]
+fn a_store_that_cannot_hold_the_mark_of_encryption_takes_writes() -> Result<()> {
+    let double = Double::new()?;
+    let node = double.runtime().resource("c.yaml", &store("flat", &[])).ready()?;
+    assert_eq!(node.post("/v1.0/state/flat", &json!([{"key": "a", "value": 1}]))?.status, 204);
+    Ok(())
+}

@@ -77,10 +77,13 @@ fn a_users_own_socket_wins_even_while_its_program_is_down() -> Result<()> {
     let start =
         || double.runtime().resource("a.yaml", &store("store", &[])).resource("b.yaml", &bus);
     assert!(saves(&earlier(start()).ready()?, "a"));
-    assert!(has(&start().ready()?, "a"));
+    let data = double.folder.join("data");
+    assert!(has(&start().data(&data).ready()?, "a"));
     assert_eq!(rabbit.count("PubSub bus consumerID=shop"), 2);
     drop(own);
     ensure_refused(start(), "mongodb.sock")?;
+    std::fs::remove_file(double.folder.join("mongodb.sock"))?;
+    ensure_refused(start().data(&data), "socket of its pluggable component is missing")?;
     assert!(double.starts().is_empty());
     Ok(())
 }
@@ -104,12 +107,11 @@ fn a_binding_is_left_out_until_it_can_be_served() -> Result<()> {
 }
 
 #[test]
-fn a_secret_is_required_once_it_has_been_read() -> Result<()> {
+fn only_a_credential_that_was_never_read_may_stay_empty() -> Result<()> {
     let double = Double::new()?;
     let data = double.folder.join("data");
-    let start = |secret: &str| {
-        let entry =
-            json!({"name": "connectionString", "secretKeyRef": {"name": secret, "key": "inner"}});
+    let start_with = |setting: &str, secret: &str| {
+        let entry = json!({"name": setting, "secretKeyRef": {"name": secret, "key": "inner"}});
         let user = json!({
             "apiVersion": "dapr.io/v1alpha1", "kind": "Component", "metadata": {"name": "store"}, "auth": {"secretStore": "safe"},
             "spec": {"type": "state.sqlite", "version": "v1", "metadata": [entry]},
@@ -117,6 +119,8 @@ fn a_secret_is_required_once_it_has_been_read() -> Result<()> {
         let safe = component("safe", "secretstores.azure.keyvault", "v1", &[]);
         double.runtime().data(&data).resource("a.yaml", &safe).resource("b.yaml", &user.to_string())
     };
+    ensure_refused(start_with("keyPrefix", "denied"), "the secret denied of safe cannot be read")?;
+    let start = |secret: &str| start_with("connectionString", secret);
     assert!(saves(&earlier(start("denied")).ready()?, "a"));
     assert!(has(&start("denied").ready()?, "a"));
     start("login").ready()?;

@@ -370,6 +370,10 @@ impl StateStore for Store {
         if request.get_ref().key.ends_with("damaged") {
             return Err(own_status());
         }
+        let is_flat = request.metadata().get("x-component-instance").is_some_and(|it| it == "flat");
+        if is_flat && request.get_ref().key.matches("||").count() > 1 {
+            return Err(Status::invalid_argument("it cannot hold that key"));
+        }
         let (data, etag) = self.value(request.get_ref());
         Ok(Response::new(pb::GetResponse { data, etag, ..Default::default() }))
     }

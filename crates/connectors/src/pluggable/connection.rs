@@ -180,6 +180,8 @@ impl Link {
             return link;
         }
         let mut target = self.target.clone();
+        // For Event Hubs, this entry would override the group.
+        target.settings.retain(|name, _| !name.eq_ignore_ascii_case("consumerGroup"));
         target.settings.insert(CONSUMER_ID.to_owned(), group.to_owned());
         let link = Arc::new(Self::new(target, self.init_timeout, &self.world));
         groups.insert(group.to_owned(), Arc::downgrade(&link));

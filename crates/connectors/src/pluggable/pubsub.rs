@@ -12,10 +12,11 @@ use futures_util::{
 };
 use outrigger_events::{
     ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
-    dead_letter::Cause,
+    dead_letter::{Cause, REDRIVE_GROUP},
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::components::v1::{self as pb, pub_sub_client::PubSubClient};
+use outrigger_server::names::SCHEMA_VERSION;
 use std::{
     collections::{BTreeMap, HashMap},
     pin::Pin,
@@ -151,6 +152,22 @@ impl ExternalBroker for PluggableBroker {
         Ok(Some(Arc::new(Self { link: Arc::clone(&self.link), metadata: metadata.clone() })))
     }
 
+    fn check<'a>(
+        &'a self,
+        _topic: &'a str,
+        message: &'a NewMessage,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async move {
+            let loses_metadata =
+                self.link.companion_type().is_some_and(|it| !companion::carries_metadata(it));
+            if loses_metadata && message.metadata.contains_key(REDRIVE_GROUP) {
+                let why = "this broker cannot address one consumer group, so every group would get the event again; subscribe to the dead-letter topic instead";
+                return Err(PublishError::Invalid(why.to_owned()));
+            }
+            Ok(())
+        })
+    }
+
     fn takes_back(&self, cause: Cause) -> bool {
         takes_back(&self.link, cause)
     }
@@ -251,10 +268,22 @@ impl PluggableReader {
             receipt: Receipt { group: 0, number },
             data: message.data,
             content_type: message.content_type,
-            metadata: message.metadata,
+            metadata: message
+                .metadata
+                .into_iter()
+                .map(|(name, value)| (published_name(name), value))
+                .collect(),
             // A message id is valid for one delivery only.
             ..Received::default()
         }
+    }
+}
+
+/// Service Bus puts `metadata.` before each name. Apps expect that, but the runtime must recognise its own entries.
+fn published_name(name: String) -> String {
+    match name.strip_prefix("metadata.") {
+        Some(own) if own.starts_with("dead-letter.") || own == SCHEMA_VERSION => own.to_owned(),
+        _ => name,
     }
 }
 
@@ -308,6 +337,13 @@ impl Reader for PluggableReader {
             while let Ok(Some(_)) = messages.next().await {}
         })
     }
+}
+
+#[cfg(test)]
+#[test]
+fn only_the_runtimes_own_metadata_loses_the_prefix_of_service_bus() {
+    assert_eq!(published_name(format!("metadata.{REDRIVE_GROUP}")), REDRIVE_GROUP);
+    assert_eq!(published_name("metadata.MessageId".to_owned()), "metadata.MessageId");
 }
 
 #[cfg(test)]

@@ -122,7 +122,7 @@ impl PluggableStore {
             {
                 return Err(GetError::Refused(Refusal::unsupported(status.message())));
             }
-            Err(failed) => return Err(get_error(&failed)),
+            Err(failed) => return Err(get_error(&self.link, &failed)),
         };
         let mut entries = Vec::with_capacity(response.items.len());
         for one in response.items {
@@ -141,7 +141,7 @@ impl PluggableStore {
     async fn fits(&self, count: usize, due: Deadline) -> Result<bool, ApplyError> {
         let asking = || Box::pin(state_services::operations_max(&self.link, due));
         let max = self.operations_max.get_or_try_init(asking).await;
-        let max = max.map_err(|failed| get_error(&failed).before_write())?;
+        let max = max.map_err(|failed| get_error(&self.link, &failed).before_write())?;
         Ok(max.is_none_or(|max| count <= max))
     }
 
@@ -194,7 +194,7 @@ impl PluggableStore {
             TransactionalStateStoreClient::new(channel).transact(request).await
         };
         let result = self.link.call(due, work).await.map(drop);
-        result.map_err(|failed| apply_error(&failed, suspect, false))
+        result.map_err(|failed| apply_error(&self.link, &failed, suspect, false))
     }
 
     /// Whether a bulk write of `count` changes can be a transaction.
@@ -246,7 +246,8 @@ impl PluggableStore {
         };
         match result {
             Err(failed) if failed.is_unimplemented() => self.apply_each(changes, due).await,
-            result => result.map_err(|failed| apply_error(&failed, only_suspect(&changes), true)),
+            result => result
+                .map_err(|failed| apply_error(&self.link, &failed, only_suspect(&changes), true)),
         }
     }
 
@@ -267,7 +268,7 @@ impl PluggableStore {
                     self.link.call(due, work).await.map(drop)
                 }
             };
-            result.map_err(|failed| apply_error(&failed, suspect, partly))?;
+            result.map_err(|failed| apply_error(&self.link, &failed, suspect, partly))?;
         }
         Ok(())
     }
@@ -290,7 +291,7 @@ impl ExternalStore for PluggableStore {
                     found => found,
                 },
             };
-            found.map_err(|failed| get_error(&failed))
+            found.map_err(|failed| get_error(&self.link, &failed))
         })
     }
 
@@ -373,8 +374,8 @@ fn only_suspect(changes: &[Change]) -> Option<(String, String)> {
     }
 }
 
-fn get_error(failed: &CallFailure) -> GetError {
-    match own_status(failed, true) {
+fn get_error(link: &Link, failed: &CallFailure) -> GetError {
+    match own_status(failed, true).or_else(|| bad_request(link, failed)) {
         Some(status) => GetError::Status(status),
         None => GetError::Store(StoreFault::Unavailable(failed.to_string())),
     }
@@ -383,11 +384,15 @@ fn get_error(failed: &CallFailure) -> GetError {
 /// The error for a failed write. `suspect` is the key and etag that an etag error is about; with `partly`, other changes
 /// of the request may have happened.
 fn apply_error(
+    link: &Link,
     failed: &CallFailure,
     suspect: Option<(String, String)>,
     partly: bool,
 ) -> ApplyError {
     if let Some(status) = own_status(failed, failed.did_nothing() && !partly) {
+        return ApplyError::Status(status);
+    }
+    if !partly && let Some(status) = bad_request(link, failed) {
         return ApplyError::Status(status);
     }
     match failed {
@@ -402,6 +407,21 @@ fn apply_error(
         }
         failed => ApplyError::Store(StoreFault::Unknown(failed.to_string())),
     }
+}
+
+/// The statuses for a key or a value that a store of the companion cannot hold. That is no outage.
+fn bad_request(link: &Link, failed: &CallFailure) -> Option<StoreStatus> {
+    let CallFailure::Refused(status) = failed else { return None };
+    if !link.is_to_companion() || status.code() != Code::InvalidArgument || is_about_etag(status) {
+        return None;
+    }
+    let http = http::StatusCode::BAD_REQUEST.as_u16();
+    Some(StoreStatus {
+        grpc: status.code() as u16,
+        http,
+        message: failed.to_string(),
+        may_retry: false,
+    })
 }
 
 /// The statuses that a component asks the API to answer with, in an `ErrorInfo` that is marked as `kit_error`.

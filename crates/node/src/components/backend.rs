@@ -237,7 +237,9 @@ fn decide_external(
         return Ok((Backend::External, Some(message)));
     }
     if let Some(Err(why)) = lookups.plugged {
-        let instead = "start that program, or remove its socket".to_owned();
+        let instead =
+            "start that program; if it is no longer in use, it must leave no socket behind"
+                .to_owned();
         return Err(Unserved { why: why.clone(), instead: Some(instead) });
     }
     let why = format!("{why}this build has no connector for that system yet");

@@ -1,18 +1,27 @@
 //! Connects components to the programs that serve them: a user's pluggable component, or else the companion.
 
-use super::{Builder, backend, sandbox};
+use super::{Builder, backend, sandbox, served_externally};
 use crate::{Node, blocks::BLOCKS};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::{
     has_connector,
     pluggable::{
-        CONSUMER_ID, Link,
+        CONSUMER_ID, FOLDER_VARIABLE, Link,
         companion::{self, CompanionError, HOW_TO_INSTALL, Launch, PROGRAM},
     },
 };
+use outrigger_kernel::Deadline;
 use outrigger_resources::Component;
 use outrigger_server::{factory::unusable, storage_name};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// How long a pod's pluggable containers have to claim a type that the runtime would otherwise serve itself.
+const SOCKETS_APPEAR_WITHIN: Duration = Duration::from_secs(5);
+const SOCKET_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The link to the program that serves the component of its name.
 #[derive(Debug)]
@@ -21,6 +30,19 @@ pub(crate) struct Plugged(pub(crate) Arc<Link>);
 impl outrigger_server::Component for Plugged {}
 
 impl Node {
+    /// In a pod with pluggable containers, waits a while for the sockets of `types`. A new pod has no record of who has served them.
+    async fn wait_for_containers(&self, types: &BTreeSet<&str>) {
+        if self.feed().is_none() || self.environment.get(FOLDER_VARIABLE).is_none() {
+            return;
+        }
+        let due = Deadline::after(&*self.world, SOCKETS_APPEAR_WITHIN);
+        while self.sockets.named(types.iter().copied()).len() < types.len()
+            && !due.expired(self.world.mono())
+        {
+            self.world.sleep(SOCKET_POLL_INTERVAL).await;
+        }
+    }
+
     /// Whether another program serves the component `name` of the app `app_id`, or of the first app.
     pub(crate) fn is_plugged(&self, app_id: Option<&str>, name: &str) -> bool {
         let sidecars = self.sidecars();
@@ -32,9 +54,18 @@ impl Node {
 impl Builder<'_> {
     /// Finds out which programs offer the types of `components`.
     pub(super) async fn find_programs(&mut self, components: &[&Component]) -> Result<(), Failure> {
+        let mut contested: BTreeSet<&str> =
+            components.iter().map(|it| it.type_name.as_str()).collect();
+        contested.retain(|kind| backend::is_late_addition(kind));
+        if self.assembly.previous.is_none() {
+            self.node.wait_for_containers(&contested).await;
+        }
         let types = components.iter().map(|component| component.type_name.as_str());
         let offers = self.node.sockets.find(types).await.into_iter();
         self.offers = offers.map(|(kind, offer)| (kind.to_owned(), offer)).collect();
+        for kind in contested {
+            self.keep_with_socket(kind);
+        }
         // Only a program that the user has named may be a custom build.
         if self.node.settings.components_program.is_none() {
             return Ok(());
@@ -50,6 +81,23 @@ impl Builder<'_> {
         Ok(())
     }
 
+    /// Keeps a type with the user's program once that has served it, since the program may only be late.
+    fn keep_with_socket(&mut self, kind: &str) {
+        let external = self.node.engines.served_externally();
+        let record = format!("{kind} socket");
+        match self.offers.get(kind) {
+            Some(Ok(_)) => external.remember(&record),
+            None if external.knows(&record) => {
+                let why = format!(
+                    "the socket of its pluggable component is missing (to let Outrigger serve the type, delete the line {record:?} from {} in the data folder, and restart)",
+                    served_externally::FILE
+                );
+                self.offers.insert(kind.to_owned(), Err(why));
+            }
+            _ => {}
+        }
+    }
+
     /// Whether the companion may serve `component`. It would take a test runtime past its stubs.
     pub(super) fn has_companion_for(&self, component: &Component) -> bool {
         let kind = component.type_name.to_ascii_lowercase();
@@ -59,7 +107,7 @@ impl Builder<'_> {
     }
 
     /// An app's own variables may choose its cloud identity, so its companion gets them, and no other app's.
-    fn launch(&self) -> Launch {
+    pub(super) fn launch(&self) -> Launch {
         let variables = self.node.environment.pairs().chain(self.app.environment.pairs());
         Launch::new(self.node.settings.components_program.clone(), variables, &self.app.folder)
     }

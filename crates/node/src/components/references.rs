@@ -2,7 +2,7 @@
 //!
 //! A secret that is missing becomes an empty setting, unless that setting protects something or secrets are required.
 //! A lookup that fails never does: the store's last answer stays in use, and
-//! without one the component cannot be built. The exception is a secret that has never been read from an
+//! without one the component cannot be built. The exception is a credential that has never been read from an
 //! [optional](super::backend::is_optional) store: a setup that has always run without it keeps starting.
 
 use super::{Builder, backend};
@@ -13,8 +13,8 @@ use outrigger_connectors::pluggable::Link;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_kubernetes::feed::SECRET_STORE;
 use outrigger_resources::{
-    Body, Component, HttpEndpoint, INIT_TIMEOUT_DEFAULT, Issue, Origin, require_secrets,
-    resolve_headers, resolve_tls,
+    Body, Component, HttpEndpoint, INIT_TIMEOUT_DEFAULT, Issue, Origin, ValueSource,
+    require_secrets, resolve_headers, resolve_tls,
 };
 use outrigger_secrets::{Metadata, Secret, SecretError, api::SecretComponent};
 use outrigger_server::{
@@ -26,6 +26,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+
+/// How the names of settings end that only grant access. Left empty, such a setting cannot lead to other data.
+const CREDENTIALS: [&str; 7] =
+    ["password", "username", "user", "key", "token", "secret", "connectionstring"];
 
 /// The store and the name of a secret.
 type Place = (String, String);
@@ -155,6 +159,7 @@ impl Builder<'_> {
             wanted.retain(|(store, _)| store != SECRET_STORE);
         }
         let optional_stores = self.optional_components();
+        let deciding = self.deciding_secrets();
         let is_optional = |(store, _): &Place| optional_stores.contains(store);
         let external = self.node.engines.served_externally();
         let record = |(store, name): &Place| format!("{store} secret {name:?}");
@@ -164,17 +169,18 @@ impl Builder<'_> {
         let built = &self.assembly.built;
         let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
         let earlier = |place: &Place| self.previous_secrets?.answers.get(place);
-        let was_read = |place: &Place| {
+        let is_required = |place: &Place| {
             earlier(place).is_some_and(Result::is_ok)
-                || is_optional(place) && external.knows(&record(place))
+                || is_optional(place)
+                    && (deciding.contains(place) || external.knows(&record(place)))
         };
         let lookups = wanted.iter().map(|place| {
             let store = &place.0;
-            let was_read = was_read(place);
+            let is_required = is_required(place);
             async move {
                 match built.of::<SecretComponent>().get(store) {
                     Some(store) => look_up(world, due, store, &place.1).await,
-                    None if was_read && built.left_out.keys().any(|(_, name)| name == store) => {
+                    None if is_required && built.left_out.keys().any(|(_, name)| name == store) => {
                         Err(format!("the secret store {store:?} is left out"))
                     }
                     None => Ok(Err(format!(
@@ -198,12 +204,36 @@ impl Builder<'_> {
                 Ok(answer) => Some(answer),
                 Err(why) => {
                     failures.insert(place.clone(), why.clone());
-                    (is_optional(place) && !was_read(place)).then_some(Err(why))
+                    (is_optional(place) && !is_required(place)).then_some(Err(why))
                 }
             };
             answers
                 .extend(answer.or_else(|| earlier(place).cloned()).map(|it| (place.clone(), it)));
         }
+    }
+
+    /// The secrets in the companion's stores that may decide where data goes, as a `keyPrefix` does. An outage must not empty them.
+    fn deciding_secrets(&self) -> Wanted {
+        let declared = self.assembly.declared;
+        let mut deciding = Wanted::new();
+        for component in declared {
+            let Some(store) = &component.secret_store else { continue };
+            let is_of_companion =
+                declared.iter().any(|it| it.head.name == *store && self.has_companion_for(it));
+            // Without the program, every start has had the same empty settings.
+            if !is_of_companion || self.launch().find().is_err() {
+                continue;
+            }
+            for entry in &component.metadata {
+                let setting = entry.name.to_ascii_lowercase();
+                if let ValueSource::Secret { name, .. } = &entry.value
+                    && !CREDENTIALS.iter().any(|end| setting.ends_with(end))
+                {
+                    deciding.insert((store.clone(), name.clone()));
+                }
+            }
+        }
+        deciding
     }
 
     /// The names of the components without which the runtime starts by default.

@@ -2,6 +2,13 @@
 //!
 //! If nothing listens at a loopback address, a component is served from the embedded store. That must not happen to a
 //! component whose data is in a Redis that is only temporarily down.
+//!
+//! | line | meaning |
+//! |---|---|
+//! | `NAME` | the component was served externally |
+//! | `NAME TYPE` | the same, for a type that earlier releases did not serve |
+//! | `TYPE socket` | a user's own program has served such a type |
+//! | `STORE secret "NAME"` | the secret has been read from a store of such a type |
 
 use crate::settings::node::DataLocation;
 use std::{
@@ -12,7 +19,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-const FILE: &str = "served-outside.txt";
+pub(super) const FILE: &str = "served-outside.txt";
 
 /// The names of the components that were served externally.
 #[derive(Debug, Default)]

@@ -23,6 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const STEP_MAX: usize = 1_000;
 /// The most keys that a token carries, unless the store cannot return fewer.
 const CARRIED_MAX: usize = 4;
+/// How a token begins that points into a page of a store's own query.
+const INSIDE_PAGE: &str = "skip:";
 /// What a page may take that can end early, and what a query may take.
 const PAGE: Effort = Effort { entries: 10_000, bytes: 4 << 20, requests: 30 };
 const QUERY: Effort = Effort { entries: 100_000, bytes: 256 << 20, requests: 2_000 };
@@ -64,6 +66,13 @@ impl Position {
     fn token(&self) -> String {
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
     }
+}
+
+/// How many of the app's entries to skip, and the store's token from which they count.
+fn split_token(token: &str) -> (usize, String) {
+    let inside = token.strip_prefix(INSIDE_PAGE).and_then(|rest| rest.split_once(':'));
+    let inside = inside.and_then(|(skip, rest)| Some((skip.parse().ok()?, rest.to_owned())));
+    inside.unwrap_or_else(|| (0, token.to_owned()))
 }
 
 fn wrong_token() -> Fault {
@@ -163,25 +172,36 @@ impl<'a> Search<'a> {
         if primary.is_some() || secondary.is_some() {
             return Err(store.no_queries());
         }
-        let limit = query.limit;
+        let limit = query.limit.unwrap_or(usize::MAX);
+        let (mut skip, token) = split_token(&query.token);
+        query.token = token;
+        query.limit = query.limit.map(|limit| limit.saturating_add(skip));
         let mut found = Vec::new();
         loop {
             let asking = |_| system.query(&query);
             let result = store.run("query", None, self.deadline, read_class, asking).await;
             let page = store.queried(result)?.ok_or_else(|| store.no_queries())?;
+            let mut own = self.own_entries(page.entries);
+            own.retain(|(key, _)| key.starts_with(self.prefix));
+            let count = own.len();
+            let end = skip.saturating_add(limit - found.len());
+            found.extend(own.into_iter().take(end).skip(skip));
+            if count > end {
+                return Ok((found, format!("{INSIDE_PAGE}{end}:{}", query.token)));
+            }
+            skip = skip.saturating_sub(count);
             // Some systems repeat the token at the end.
-            let next = page.next.filter(|next| *next != query.token);
-            let own = self.own_entries(page.entries).into_iter();
-            found.extend(own.filter(|(key, _)| key.starts_with(self.prefix)));
-            let Some(next) = next else { return Ok((found, String::new())) };
-            query.limit = limit.map(|limit| limit.saturating_sub(found.len()));
-            if query.limit == Some(0) || is_partial && self.is_spent() {
+            let Some(next) = page.next.filter(|next| *next != query.token) else {
+                return Ok((found, String::new()));
+            };
+            if found.len() == limit || is_partial && skip == 0 && self.is_spent() {
                 return Ok((found, next));
             }
             if self.is_spent() {
                 return Err(self.too_large());
             }
             query.token = next;
+            query.limit = query.limit.map(|step| step.saturating_mul(2).min(STEP_MAX));
         }
     }
 

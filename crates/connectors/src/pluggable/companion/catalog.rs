@@ -9,9 +9,14 @@ const TABLE: &str = include_str!("../../../../../components/catalog.tsv");
 /// The brokers in which a topic is one queue, whatever the `consumerID` is.
 const QUEUES: [&str; 2] = ["pubsub.azure.servicebus.queues", "pubsub.azure.servicebusqueues"];
 
+/// How the types of Azure Service Bus begin.
+const SERVICE_BUS: &str = "pubsub.azure.servicebus";
+
 /// How the types of brokers begin that count deliveries, and have dead-letter queues of their own.
-const WITH_DEAD_LETTERS: [&str; 3] =
-    ["pubsub.azure.servicebus", "pubsub.aws.snssqs", "pubsub.snssqs"];
+const WITH_DEAD_LETTERS: [&str; 3] = [SERVICE_BUS, "pubsub.aws.snssqs", "pubsub.snssqs"];
+
+/// The settings of state stores that name a server, beside those in the catalogue of types.
+const SERVERS: [&str; 4] = ["url", "server", "endpoint", "serviceURL"];
 
 /// The settings of state stores that choose a table, and hold no credentials.
 const PLACES: [&str; 11] = [
@@ -51,6 +56,11 @@ pub(in crate::pluggable) fn has_dead_letters(type_name: &str) -> bool {
     WITH_DEAD_LETTERS.iter().any(|start| type_name.starts_with(start))
 }
 
+/// Whether subscribers are known to get the metadata with which an event was published.
+pub(in crate::pluggable) fn carries_metadata(type_name: &str) -> bool {
+    type_name.to_ascii_lowercase().starts_with(SERVICE_BUS)
+}
+
 /// Where a state store with these settings has its keys. It stays the same when a password changes.
 pub(in crate::pluggable) fn location(
     type_name: &str,
@@ -62,6 +72,11 @@ pub(in crate::pluggable) fn location(
     };
     let mut parts = vec![type_name.to_ascii_lowercase()];
     parts.extend(type_catalog::addresses_in(type_name, &setting).iter().map(ToString::to_string));
+    for url in SERVERS.into_iter().filter_map(setting) {
+        // Credentials may stand before the host, or in the query.
+        let after_login = url.rsplit('@').next().unwrap_or_default();
+        parts.extend(after_login.split('?').next().map(str::to_owned));
+    }
     parts.extend(PLACES.iter().filter_map(|name| Some(format!("{name}={}", setting(name)?))));
     parts.join(" ")
 }
@@ -84,5 +99,11 @@ mod tests {
         let settings = [("connectionString", "shop:secret@tcp(db:3307)/"), ("TableName", "carts")];
         let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         assert_eq!(location("state.mysql", &settings), "state.mysql db:3307 tableName=carts");
+        let settings =
+            [("url".to_owned(), "https://shop:secret@one.example/?sig=secret".to_owned())].into();
+        assert_eq!(
+            location("state.azure.cosmosdb", &settings),
+            "state.azure.cosmosdb one.example/"
+        );
     }
 }

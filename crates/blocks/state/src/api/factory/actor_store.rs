@@ -81,6 +81,7 @@ pub(crate) fn place(assembly: &mut Assembly<'_>) -> Result<(), Failure> {
         && let Err(lacking) = state.store.capabilities().check(Feature::Actors)
     {
         let remedy = "move actorStateStore to another store".to_owned();
+        // A store with the mark was checked when it was built. Here, the mark is on its cache.
         if state.store.may_support(Feature::Actors).is_err() {
             return Err(unusable(meant, &lacking).help(remedy));
         }
