@@ -100,6 +100,9 @@ func (f *feed) join(r reader) error {
 }
 
 func (f *feed) subscribe(r reader) error {
+	c := connectionOf(r.stream.Context())
+	c.subscribing.Lock()
+	defer c.subscribing.Unlock()
 	subscription, unsubscribe := context.WithCancel(context.Background())
 	// The subscription may outlive this stream, but the attempt must not.
 	detach := context.AfterFunc(r.stream.Context(), unsubscribe)

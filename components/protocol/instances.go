@@ -46,6 +46,8 @@ type connection struct {
 	net.Conn
 	server *server
 	feeds  sync.Map // By topic.
+	// Held while a component subscribes. Components expect one call at a time: that of SQS rewrites its queue's policy.
+	subscribing sync.Mutex
 
 	mutex sync.RWMutex
 	// By the interface that they serve: each direction of a binding has its own. Nil once the connection is closed.

@@ -49,8 +49,8 @@ func checkParts(key string) error {
 }
 
 func (s twoPartKeys) Get(ctx context.Context, request *state.GetRequest) (*state.GetResponse, error) {
-	if err := checkParts(request.Key); err != nil {
-		return nil, err
+	if checkParts(request.Key) != nil {
+		return &state.GetResponse{}, nil // It cannot have been written.
 	}
 	return s.ruled.Get(ctx, request)
 }

@@ -106,6 +106,7 @@ func (c *cosmosDB) Multi(ctx context.Context, request *state.TransactionalStateR
 		}
 		partition[partitionKey] = own
 	}
+	room := c.MultiMaxSize() - len(request.Operations)
 	prepared := &state.TransactionalStateRequest{Metadata: partition}
 	for _, operation := range request.Operations {
 		switch operation := operation.(type) {
@@ -115,13 +116,27 @@ func (c *cosmosDB) Multi(ctx context.Context, request *state.TransactionalStateR
 			}
 		case state.DeleteRequest:
 			// Deleting an absent key fails the whole batch. So the batch creates it first, if there is room.
-			if !operation.HasETag() && 2*len(request.Operations) <= c.MultiMaxSize() {
+			if !operation.HasETag() && room > 0 {
+				room--
 				prepared.Operations = append(prepared.Operations, state.SetRequest{Key: operation.Key})
 			}
 		}
 		prepared.Operations = append(prepared.Operations, operation)
 	}
-	return c.ruled.Multi(ctx, prepared)
+	err := c.ruled.Multi(ctx, prepared)
+	// While there is room, only a delete with an etag can miss its key.
+	if room > 0 && mentions("failed with status code 404")(err) {
+		return errMismatch
+	}
+	return err
+}
+
+// Delete uses a batch if there is an etag. On its own, the component reports success for an absent key.
+func (c *cosmosDB) Delete(ctx context.Context, request *state.DeleteRequest) error {
+	if request.HasETag() {
+		return c.Multi(ctx, transactionOf(*request))
+	}
+	return c.Store.Delete(ctx, request)
 }
 
 // Query pages by offset. The component's token skips the rest of the server's page, which may be longer than the limit.

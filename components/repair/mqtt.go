@@ -1,4 +1,4 @@
-// MQTT.
+// MQTT. This replaces the broker component, with its settings, and the reading side of the binding.
 //
 // A broker sends a session's waiting messages as soon as the client connects. The components have no handler yet, and
 // drop them without an acknowledgement, as they do when a handler fails. The broker sends such messages again only on
@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -56,6 +57,8 @@ type mqtt struct {
 		Qos          byte
 		Retain       bool
 		CleanSession bool
+		// Topic filters, separated by commas, that an earlier version of the app has left in the session.
+		DiscardTopics string
 	}
 
 	mutex         sync.Mutex
@@ -155,6 +158,9 @@ func (m *mqtt) current() (context.Context, map[string]mqttSubscription) {
 }
 
 func (m *mqtt) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, handle pubsub.Handler) error {
+	if slices.Contains(m.discarded(), request.Topic) {
+		return protocol.Refuse(codes.InvalidArgument, "%s is in discardTopics", request.Topic)
+	}
 	m.mutex.Lock()
 	m.subscriptions[request.Topic] = mqttSubscription{ctx, handle}
 	m.mutex.Unlock()
@@ -179,11 +185,29 @@ func (m *mqtt) subscribe(ctx context.Context, filter string) error {
 
 func (m *mqtt) resubscribe(paho.Client) {
 	connection, subscriptions := m.current()
-	for filter := range subscriptions {
-		if err := m.subscribe(connection, filter); err != nil {
-			m.log.Errorf("cannot subscribe to %s again: %v", filter, err)
-		}
+	for _, filter := range m.discarded() {
+		m.client.Unsubscribe(filter) // If this fails, the messages are still discarded.
 	}
+	for filter, subscription := range subscriptions {
+		go func() {
+			for connection.Err() == nil && subscription.ctx.Err() == nil {
+				err := m.subscribe(connection, filter)
+				if err == nil {
+					return
+				}
+				m.log.Errorf("cannot subscribe to %s again: %v", filter, err)
+				time.Sleep(reconnectPauseMax)
+			}
+		}()
+	}
+}
+
+func (m *mqtt) discarded() []string {
+	filters := strings.Split(m.settings.DiscardTopics, ",")
+	for i, filter := range filters {
+		filters[i] = strings.TrimSpace(filter)
+	}
+	return slices.DeleteFunc(filters, func(filter string) bool { return filter == "" })
 }
 
 // receive runs in a goroutine for each message. The broker limits their number, except at QoS 0.
@@ -194,8 +218,9 @@ func (m *mqtt) receive(_ paho.Client, received paho.Message) {
 		Data:     received.Payload(),
 		Metadata: map[string]string{"retained": strconv.FormatBool(received.Retained())},
 	}
+	served := map[string]bool{}
 	for attempt := 1; connection.Err() == nil; attempt++ {
-		err := m.deliver(connection, message)
+		err := m.deliver(connection, message, served)
 		if err == nil || received.Qos() == 0 {
 			received.Ack()
 			return
@@ -207,17 +232,24 @@ func (m *mqtt) receive(_ paho.Client, received paho.Message) {
 	}
 }
 
-func (m *mqtt) deliver(ctx context.Context, message *pubsub.NewMessage) error {
+// deliver passes message to the matching subscriptions that are not yet in served.
+func (m *mqtt) deliver(ctx context.Context, message *pubsub.NewMessage, served map[string]bool) error {
 	_, subscriptions := m.current()
-	err := errors.New("the app does not subscribe to it")
+	matches := func(filter string) bool { return matchesTopic(filter, message.Topic) }
 	for filter, subscription := range subscriptions {
-		if matchesTopic(filter, message.Topic) {
-			if err = subscription.handle(ctx, message); err != nil {
-				break
+		if matches(filter) && !served[filter] {
+			served[filter] = false // It stays owed if the subscription ends for a while.
+			if err := subscription.handle(ctx, message); err != nil {
+				return err
 			}
+			served[filter] = true
 		}
 	}
-	return err
+	isOwed := len(served) == 0 || slices.Contains(slices.Collect(maps.Values(served)), false)
+	if isOwed && !slices.ContainsFunc(m.discarded(), matches) {
+		return errors.New("the app does not subscribe to it; if it never will, add the topic to the setting discardTopics")
+	}
+	return nil
 }
 
 func matchesTopic(filter, topic string) bool {
@@ -267,7 +299,7 @@ func (b *mqttBinding) Init(ctx context.Context, settings bindings.Metadata) erro
 func (b *mqttBinding) Read(ctx context.Context, handle bindings.Handler) error {
 	var settings pubsub.Metadata
 	settings.Properties = map[string]string{}
-	for _, name := range []string{"url", "consumerID", "cleanSession", "caCert", "clientCert", "clientKey"} {
+	for _, name := range []string{"url", "consumerID", "cleanSession", "discardTopics", "caCert", "clientCert", "clientKey"} {
 		if value, ok := b.settings.GetProperty(name); ok {
 			settings.Properties[name] = value
 		}

@@ -4,15 +4,27 @@ package repair
 
 import (
 	"context"
+	"crypto/sha256"
+	"errors"
+	"sync"
 	"time"
 	"unicode/utf8"
 
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/smithy-go/middleware"
 	"github.com/dapr/components-contrib/bindings"
 	"github.com/dapr/components-contrib/pubsub"
 	"github.com/dapr/kit/logger"
 )
 
-const errorPause = time.Second
+const (
+	errorPause    = time.Second
+	deleteTimeout = 30 * time.Second
+	// Less than the shortest visibility timeout. An equal message that comes sooner is no copy.
+	copyDelayMin = 500 * time.Millisecond
+)
+
+var errInFlight = errors.New("the app is still handling this message")
 
 var snsDefaults = map[string]string{
 	// The component deletes a message unprocessed when it has received it this often. With its default of 10, an app that
@@ -32,7 +44,42 @@ func (s sns) Init(ctx context.Context, settings pubsub.Metadata) error {
 			settings.Properties[name] = value
 		}
 	}
-	return s.PubSub.Init(ctx, settings)
+	if err := s.PubSub.Init(ctx, settings); err != nil {
+		return err
+	}
+	client := private[*sqs.Client](s.PubSub, "sqsClient")
+	*client = sqs.New((*client).Options(), sqs.WithAPIOptions(func(stack *middleware.Stack) error {
+		return stack.Initialize.Add(middleware.InitializeMiddlewareFunc("finishDeletes", finishDeletes), middleware.Before)
+	}))
+	return nil
+}
+
+// finishDeletes keeps the end of a subscription from cancelling its last acknowledgements.
+func finishDeletes(
+	ctx context.Context, input middleware.InitializeInput, next middleware.InitializeHandler,
+) (middleware.InitializeOutput, middleware.Metadata, error) {
+	if _, isDelete := input.Parameters.(*sqs.DeleteMessageInput); isDelete {
+		detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
+		defer cancel()
+		ctx = detached
+	}
+	return next.HandleInitialize(ctx, input)
+}
+
+// Subscribe leaves the copies of a message in the queue. SQS sends one after each visibility timeout for as long as the
+// runtime retries, and they would take up all of concurrencyLimit.
+func (s sns) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, handle pubsub.Handler) error {
+	var arrivals sync.Map // Of the messages in flight, by their hashes. The component passes on no id.
+	return s.PubSub.Subscribe(ctx, request, func(ctx context.Context, message *pubsub.NewMessage) error {
+		hash := sha256.Sum256(message.Data)
+		arrival, isInFlight := arrivals.LoadOrStore(hash, time.Now())
+		if !isInFlight {
+			defer arrivals.Delete(hash)
+		} else if time.Since(arrival.(time.Time)) >= copyDelayMin {
+			return errInFlight
+		}
+		return handle(ctx, message)
+	})
 }
 
 func (s sns) Publish(ctx context.Context, request *pubsub.PublishRequest) error {

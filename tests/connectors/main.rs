@@ -14,6 +14,7 @@ mod encryption;
 mod engine_postgres;
 mod engine_postgres_node;
 mod kafka;
+mod kafka_avro;
 mod kafka_logins;
 mod kafka_operations;
 mod kafka_start;

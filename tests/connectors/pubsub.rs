@@ -411,11 +411,12 @@ async fn redrive(fixture: &Fixture) -> Result<()> {
     let again =
         DeadLetterAction::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
     for action in [again, DeadLetterAction::Discard] {
-        let (all, action, dead) = (&Filter::default(), &action, &dead);
-        until("a dead letter", || async move {
-            fixture.broker.settle_dead_letters(dead, all, 10, action).await.unwrap().moved == 1
-        })
-        .await?;
+        let all = Filter::default();
+        let deadline = Deadline::after(&*world(), TIMEOUT);
+        while fixture.broker.settle_dead_letters(&dead, &all, 10, &action).await?.moved != 1 {
+            ensure!(!deadline.expired(world().mono()), "timed out waiting for a dead letter");
+            world().sleep(Duration::from_millis(10)).await;
+        }
     }
     failing.received(2).await?;
     fixture.publish(["last".to_owned()]).await?;

@@ -15,9 +15,9 @@ use outrigger_tests::{
 use std::time::Duration;
 
 /// One test case, with keys of its own.
-type Case = for<'a> fn(&'a AnyStore) -> BoxFuture<'a, Result<()>>;
+pub(crate) type Case = for<'a> fn(&'a AnyStore) -> BoxFuture<'a, Result<()>>;
 
-const CASES: &[(&str, Case)] = &[
+pub(crate) const CASES: &[(&str, Case)] = &[
     ("any bytes, up to megabytes", |store| Box::pin(bytes(store))),
     ("a change with an old etag does nothing", |store| Box::pin(old_etags(store))),
     ("the first write wins", |store| Box::pin(first_write(store))),
@@ -179,8 +179,11 @@ async fn lifetimes(store: &AnyStore) -> Result<()> {
 
 async fn many(store: &AnyStore) -> Result<()> {
     let keys: Vec<String> = (0..300).map(|number| format!("many-{number}")).collect();
-    let sets = keys.iter().step_by(2).map(|key| Change::Set(Set::new(key, key.clone())));
-    store.apply(sets.collect(), Vec::new(), due()).await?;
+    // DynamoDB limits the size of a transaction.
+    for some in keys.chunks(50) {
+        let sets = some.iter().step_by(2).map(|key| Change::Set(Set::new(key, key.clone())));
+        store.apply(sets.collect(), Vec::new(), due()).await?;
+    }
     let found = store.get_many(&keys).await?;
     for (number, (key, item)) in keys.iter().zip(found).enumerate() {
         let expected = (number % 2 == 0).then(|| key.clone().into());

@@ -82,6 +82,17 @@ pub fn node() -> Result<(PathBuf, PathBuf)> {
     Ok((node, modules))
 }
 
+/// `outrigger-components`: `OUTRIGGER_COMPONENTS_PROGRAM`, or the one that `cargo xtask components` has built.
+///
+/// # Errors
+/// When it is not built.
+pub fn companion() -> Result<PathBuf> {
+    let built = || root().join("target/components/outrigger-components");
+    let program = env::var_os("OUTRIGGER_COMPONENTS_PROGRAM").map_or_else(built, PathBuf::from);
+    ensure!(program.is_file(), "{} is missing; run `cargo xtask components`", program.display());
+    Ok(program)
+}
+
 /// The NATS server.
 ///
 /// # Errors

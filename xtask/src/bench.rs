@@ -1,7 +1,7 @@
 //! Benchmarks: builds the package `benches`, installs the peers it measures, runs it, and with `--save` puts the rows into the
 //! table of `benches/results.md`.
 
-use crate::{shell, tools};
+use crate::{components, shell, tools};
 use anyhow::{Context, Result};
 use std::{ffi::OsStr, fs, process::Command};
 
@@ -34,6 +34,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let mut said = Vec::new();
     if names.is_empty() || !others.is_empty() {
         let mut command = bench_command(&others)?;
+        if others.is_empty() || others.iter().any(|name| name == "companion") {
+            components::prepare_benchmark(&mut command)?;
+        }
         if others.is_empty() || others.iter().any(|name| name == "gateway") {
             tools::traefik()?;
         }

@@ -91,14 +91,15 @@ pub(crate) fn test(binary: &Path) -> Result<Tally> {
     Ok(tally)
 }
 
-/// Writes the wheel and the npm package into `out`, each without and with `binary`.
-pub(crate) fn pack(binary: &Path, out: &Path) -> Result<()> {
+/// Writes the wheel and the npm package into `out`, each without and with `binary` and the program in the folder `companion`.
+pub(crate) fn pack(binary: &Path, companion: &Path, out: &Path) -> Result<()> {
     install()?;
-    let wheels = r#"python -m build --wheel --no-isolation --outdir "$OUT"; WHEEL_BINARY=$BINARY python -m build --wheel --no-isolation --outdir "$OUT""#;
-    let tarballs = r#"npm run --silent build; npm run --silent package -- --out "$OUT"; npm run --silent package -- --out "$OUT" --binary "$BINARY""#;
+    let wheels = r#"python -m build --wheel --no-isolation --outdir "$OUT"; WHEEL_BINARY=$BINARY WHEEL_COMPANION=$COMPANION python -m build --wheel --no-isolation --outdir "$OUT""#;
+    let tarballs = r#"npm run --silent build; npm run --silent package -- --out "$OUT"; npm run --silent package -- --out "$OUT" --binary "$BINARY" --companion "$COMPANION""#;
     for (folder, text) in [(PYTHON, wheels), (TYPESCRIPT, tarballs)] {
         shell::output(
             script(folder, text)?
+                .env("COMPANION", companion)
                 .env("OUT", fs::canonicalize(out)?)
                 .env("BINARY", fs::canonicalize(binary)?),
         )?;
@@ -127,7 +128,7 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
     let binary = fs::canonicalize(binary)?;
     let outside =
         Outside(env::temp_dir().join(format!("outrigger-packages-{}", std::process::id())));
-    pack(&binary, &outside.folder("built")?)?;
+    pack(&binary, &crate::components::build()?, &outside.folder("built")?)?;
     let mut tally = Tally::default();
     let mut run = |folder: &Path, text: &str| -> Result<()> {
         shell::run(script(folder, text)?.env("BINARY", &binary).env("CHECKOUT", shell::root()?))?;
@@ -141,7 +142,9 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
         ("wheel", format!("{pip} ../built/*-any.whl; {own_binary} {PYTHON_USE}")),
         (
             "wheel-with-binary",
-            format!("{pip} ../built/*linux*.whl; env/bin/outrigger version; {PYTHON_USE}"),
+            format!(
+                "{pip} ../built/*linux*.whl; env/bin/outrigger version; env/bin/outrigger-components types; {PYTHON_USE}"
+            ),
         ),
         (
             "pip-from-git",
@@ -156,7 +159,7 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
         (
             "npm-with-binary",
             format!(
-                "{npm} ../built/*-linux-*.tgz; node_modules/.bin/outrigger version; {NODE_USE}"
+                "{npm} ../built/*-linux-*.tgz; node_modules/.bin/outrigger version; node_modules/outrigger-client/bin/outrigger-components types; {NODE_USE}"
             ),
         ),
     ] {

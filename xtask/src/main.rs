@@ -9,6 +9,7 @@ mod book;
 mod checked;
 mod clients;
 mod cluster;
+mod components;
 mod console;
 mod deny;
 mod dist;
@@ -43,6 +44,7 @@ usage: cargo xtask VERB
   console         build the page of the web console; --check only checks it
   console --journeys  use the console in Chromium, and write docs/console.png
   clients         lint, type-check and test the client libraries
+  components [FOLDER]  build outrigger-components, and put it beside the binary or into FOLDER; needs Go
   cluster         a Kubernetes cluster with real pods, for tests; lists its own verbs
   examples        run every example and compare what it says with what it promises
   bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/results.md
@@ -81,6 +83,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "test" | "ci" => test::run(rest),
         "book" => book::run(),
         "clients" => clients::run(),
+        "components" => components::run(rest),
         "console" => console::run(rest),
         "dist" => dist::run(rest),
         "docs" => docs::run(&binary()?, flag("--check")),

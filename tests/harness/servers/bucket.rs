@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use std::process::Command;
 
 /// Azurite checks signatures with it.
-const AZURE_KEY: &str = "a2V5IG9mIHRoZSB0ZXN0cw==";
+pub(super) const AZURE_KEY: &str = "a2V5IG9mIHRoZSB0ZXN0cw==";
 /// Signs the one request that the product does not make, as Azure's documentation describes.
 const CREATE_CONTAINER: &str = r#"
 const [port, key] = process.argv.slice(1);
@@ -16,6 +16,17 @@ const text = "PUT" + "\n".repeat(12) + lines + "/tests/tests/backups\nrestype:co
 headers.authorization = "SharedKey tests:" + require("crypto").createHmac("sha256", Buffer.from(key, "base64")).update(text).digest("base64");
 fetch(`http://127.0.0.1:${port}/tests/backups?restype=container`, { method: "PUT", headers }).then((it) => process.exit(it.ok ? 0 : 1));
 "#;
+
+/// The command that starts one service of Azurite, with the account `tests`.
+pub(super) fn azurite(service: &str, port: u16) -> Result<Command> {
+    let main = format!(".tools/azurite/node_modules/azurite/dist/src/{service}/main.js");
+    let mut command = Command::new("env");
+    command.arg(format!("AZURITE_ACCOUNTS=tests:{AZURE_KEY}")).arg(tools::node()?.0);
+    command.arg(tools::installed(&main)?);
+    command.args(["--inMemoryPersistence", "--disableTelemetry", "--skipApiVersionCheck"]);
+    command.args([format!("--{service}Port"), port.to_string()]);
+    Ok(command)
+}
 
 /// A server with one empty bucket. It stops on drop.
 #[derive(Debug)]
@@ -56,16 +67,7 @@ impl Bucket {
     pub fn azure() -> Result<Self> {
         let port = ports::free();
         let (node, _) = tools::node()?;
-        let mut command = Command::new("env");
-        command.arg(format!("AZURITE_ACCOUNTS=tests:{AZURE_KEY}")).arg(&node);
-        command.arg(tools::installed(".tools/azurite/node_modules/azurite/dist/src/blob/main.js")?);
-        command.args([
-            "--inMemoryPersistence",
-            "--disableTelemetry",
-            "--skipApiVersionCheck",
-            "--blobPort",
-            &port.to_string(),
-        ]);
+        let command = azurite("blob", port)?;
         let variables = vec![
             ("AZURE_STORAGE_ENDPOINT", format!("http://127.0.0.1:{port}/tests")),
             ("AZURE_STORAGE_ACCOUNT_NAME", "tests".to_owned()),

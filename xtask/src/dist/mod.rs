@@ -7,7 +7,7 @@ mod manual;
 mod packages;
 
 use crate::{
-    bench,
+    bench, components,
     shell::{self, step},
     tools,
 };
@@ -21,12 +21,13 @@ use std::{
 const TRAINING: [&[&str]; 3] = [&["builds"], &["reads", "hosts", "drain"], &["flow", "64", "5"]];
 
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
+    let companion = step("the companion", components::build)?;
     let binary = match arguments {
         [] => optimised()?,
         [flag, binary] if flag == "--binary" => fs::canonicalize(binary)?,
         _ => bail!("dist takes no arguments, or --binary FILE"),
     };
-    step("packages", || packages::write(&binary))
+    step("packages", || packages::write(&binary, &companion))
 }
 
 fn optimised() -> Result<PathBuf> {

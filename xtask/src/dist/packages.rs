@@ -1,7 +1,11 @@
 //! The tarball and the Debian package. Both have the same files: under a folder of their own, and under `/usr`.
 
 use super::{manual, recreate};
-use crate::{docs::ask, shell};
+use crate::{
+    components::{LICENCES, PROGRAM},
+    docs::ask,
+    shell,
+};
 use anyhow::{Context, Result};
 use std::{env::consts::ARCH, fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -22,11 +26,18 @@ const COPIED: [(&str, &str); 4] = [
     ("LICENSE", "share/doc/outrigger/copyright"),
 ];
 
-pub(super) fn write(binary: &Path) -> Result<()> {
+/// `companion` is the folder with that program and its licences.
+pub(super) fn write(binary: &Path, companion: &Path) -> Result<()> {
     let (out, root) = (shell::target()?.join("packages"), shell::target()?.join("package-root"));
     recreate(&out)?;
     recreate(&root)?;
     lay_out(binary, &root.join("usr"))?;
+    put(&root.join("usr/bin").join(PROGRAM), &fs::read(companion.join(PROGRAM))?, 0o755)?;
+    put(
+        &root.join("usr/share/doc/outrigger").join(LICENCES),
+        &fs::read(companion.join(LICENCES))?,
+        0o644,
+    )?;
     let name = format!("outrigger-{VERSION}-{ARCH}-linux");
     let mut tar =
         shell::command("tar", &["--create", "--gzip", "--owner=0", "--group=0", "--sort=name"]);
@@ -46,7 +57,7 @@ pub(super) fn write(binary: &Path) -> Result<()> {
     } else {
         shell::say("    no Debian package: this machine has no dpkg-deb");
     }
-    crate::clients::pack(binary, &out)?;
+    crate::clients::pack(binary, companion, &out)?;
     for file in fs::read_dir(&out)? {
         shell::say(&format!("    wrote {}", file?.path().display()));
     }

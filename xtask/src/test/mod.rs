@@ -31,7 +31,7 @@ pub(crate) mod tally;
 use crate::{
     book,
     checked::{self, TestProgram},
-    clients, console, deny, docs, examples,
+    clients, components, console, deny, docs, examples,
     shell::{self, step},
     tidy, tools,
 };
@@ -111,6 +111,7 @@ fn usual() -> Result<Tally> {
         step("generated pages", || docs::run(&binary, true))?;
         tally.add(step("end to end", || end_to_end(&programs, &binary))?);
         tally.add(step("the client libraries", || clients::test(&binary))?);
+        tally.add(step("the companion's protocol", components::check)?);
         tally.add(step("examples", || run_examples(&binary))?);
         tally.add(step("the console in a browser", || journeys(&binary))?);
         tally.add(join(doc_tests)?);
