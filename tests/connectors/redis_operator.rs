@@ -6,7 +6,7 @@ use crate::{
     state::{self, existing, set},
 };
 use outrigger_configuration::AnyStore;
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, World, within};
 use outrigger_state::Set;
 use outrigger_tests::servers::Redis;
 use std::time::Duration;
@@ -31,6 +31,36 @@ async fn times_of_zero_leave_no_event_pending() {
     server.cli(&["XCLAIM", "t", "g", "crashed", "0", &first.id, "IDLE", "60000"]).unwrap();
     let last = broker.read("t", "g", "last").await.unwrap();
     assert_eq!(last.next(1).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_claim_does_not_bring_back_an_event_that_was_acknowledged_meanwhile() {
+    let server = Redis::start(&[]).unwrap();
+    let address = server.address();
+    let entries =
+        [("redisHost", &*address), ("processingTimeout", "1ms"), ("redeliverInterval", "1ms")];
+    let opened = component("pubsub.redis", &entries, |settings, means| {
+        outrigger_connectors::pubsub::open("pubsub.redis", settings, means)
+    });
+    let broker = opened.unwrap().unwrap();
+    broker.publish("t", vec![message("a"), message("b")], due()).await.unwrap();
+    let reader = broker.read("t", "g", "only").await.unwrap();
+    let first = reader.next(1).await.unwrap().remove(0);
+    let pause = Duration::from_millis(50);
+    world().sleep(pause).await;
+
+    // This read claims the idle entry, and sees the reply only after the acknowledgement.
+    let mut reading = reader.next(1);
+    assert!(futures_util::FutureExt::now_or_never(&mut reading).is_none());
+    // The last line is the entry's count of deliveries.
+    let is_claimed = || server.cli(&["XPENDING", "t", "g", "-", "+", "1"]).unwrap().ends_with('2');
+    let deadline = due();
+    while !is_claimed() {
+        assert!(!deadline.expired(world().mono()), "the entry was not claimed");
+        world().sleep(pause).await;
+    }
+    reader.settle(vec![first.receipt]).await.unwrap();
+    assert_ne!(reading.await.unwrap()[0].id, first.id);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,7 +22,12 @@ use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World};
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::{Issue, Settings, spellings};
 use redis::{Arg, Cmd, FromRedisValue, Pipeline, RedisResult, Script, Value, cmd};
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    sync::{Arc, MutexGuard, PoisonError},
+    time::Duration,
+};
 use tokio::sync::Mutex;
 
 /// The fields of an entry that are written here.
@@ -223,6 +228,7 @@ impl ExternalBroker for Streams {
                 group: group.to_owned(),
                 name: member.to_owned(),
                 state: Mutex::new(Some(state)),
+                just_settled: std::sync::Mutex::default(),
             }) as Arc<dyn Reader>)
         })
     }
@@ -259,6 +265,8 @@ struct StreamReader {
     name: String,
     /// `None` once the consumer has left its group.
     state: Mutex<Option<Position>>,
+    /// The entries that were acknowledged since the latest read began.
+    just_settled: std::sync::Mutex<Vec<Receipt>>,
     _membership: Arc<Membership>,
 }
 
@@ -277,6 +285,10 @@ struct Position {
 }
 
 impl StreamReader {
+    fn just_settled(&self) -> MutexGuard<'_, Vec<Receipt>> {
+        self.just_settled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn query<T: FromRedisValue>(
         &self,
         connection: &mut Connection,
@@ -327,7 +339,10 @@ impl StreamReader {
             let reply: Vec<Value> = self.query(connection, &claim).await?;
             let mut reply = reply.into_iter();
             let next = reply.next().and_then(|next| String::from_redis_value(next).ok());
-            let claimed = Entries::of(reply.next()).messages;
+            let mut claimed = Entries::of(reply.next()).messages;
+            // A claim also takes this consumer's own idle entries. The subscription recognises those only until they are
+            // acknowledged, which happens on another connection and can overtake this reply.
+            claimed.retain(|entry| !self.just_settled().contains(&entry.receipt));
             if let Some(Value::Array(deleted)) = reply.next() {
                 self.warn_of_trimmed(deleted.len());
             }
@@ -375,6 +390,7 @@ impl StreamReader {
         (claim_at, check_at): (&mut Mono, &mut Mono),
         max: usize,
     ) -> Result<Vec<Received>, String> {
+        self.just_settled().clear();
         while let Some(after) = pending_cursor {
             let Entries { messages, trimmed } = self.read(connection, &id(*after), max).await?;
             *pending_cursor = messages.last().map(|last| last.receipt).max(trimmed.last().copied());
@@ -441,7 +457,9 @@ impl Reader for StreamReader {
             let command = |cmd: &mut Cmd| {
                 cmd.arg("XACK").arg(&self.topic).arg(&self.group);
             };
-            self.for_entries(&receipts, command, |_| {}).await
+            self.for_entries(&receipts, command, |_| {}).await?;
+            self.just_settled().extend(receipts);
+            Ok(())
         })
     }
 
