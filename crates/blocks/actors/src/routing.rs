@@ -111,6 +111,11 @@ impl Actors {
     /// See [`Cause`].
     pub async fn set_timer(&self, actor: (&str, &str), timer: Timer) -> Result<(), ActorError> {
         if let Some(tenure) = self.tenure_of_turn(actor).filter(|it| it.closed.is_cancelled()) {
+            // The app may end before the actor has a host again, and the old timer must not resume then.
+            let hosted = locked(&self.types).get(actor.0).cloned();
+            if let Some(of) = hosted {
+                of.remove_timer(&tenure, actor.1, &timer.name);
+            }
             let owned = tenure.transact((&self.shared, actor.1), async |_| Ok(())).await;
             owned.map_err(ActorError::of_store)?.ok_or_else(ActorError::replaced)?;
         }

@@ -501,3 +501,24 @@ async fn a_timer_that_was_removed_at_another_host_does_not_return_after_a_restar
     shop.ask("0").await.unwrap();
     assert_eq!(shop.seen(), "0");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timer_that_the_last_turn_of_a_stopping_app_removes_does_not_resume() {
+    let shop = Shop::new(None);
+    let stay = shop.host(TypeSettings::default());
+    let timer = |job| Timer { name: "tick".to_owned(), job, ..Timer::default() };
+    shop.actors.set_timer(CART, timer(Some(shop.job(None)))).await.unwrap();
+    let stopping = async {
+        shop.pass(1).await;
+        stay.cancel();
+        shop.pass(2).await;
+        let world = shop.actors.shared.world();
+        let removal = Box::pin(shop.actors.set_timer(CART, timer(None)));
+        drop(within(world, Deadline::after(world, SECOND), removal).await);
+    };
+    let (turn, ()) = tokio::join!(Box::pin(shop.ask("6")), Box::pin(stopping));
+    turn.unwrap();
+    shop.host(TypeSettings::default());
+    shop.pass(30).await;
+    assert!(!shop.seen().contains("tick"));
+}

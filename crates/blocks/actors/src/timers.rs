@@ -2,7 +2,7 @@
 //!
 //! A host gives up its slots while its app restarts. Its timers may go on afterwards only if no other host has owned the slot in
 //! between, since a timer may have been removed there. So it leaves a *marker* in the slot, which the next owner deletes before it
-//! serves. The marker is an expired claim on no actor, because hosts of earlier releases delete those too.
+//! serves. The marker is an expired claim on no actor, because hosts of earlier releases delete those too, as they begin to serve.
 
 use crate::{
     locked,
@@ -42,10 +42,14 @@ impl ActorType {
         if timer.job.is_some() {
             return self.start_timer(tenure, id, timer.clone());
         }
-        visit.with(|actor| actor.rare().timers.remove(&timer.name));
-        // The tenure may have closed just now.
-        locked(&tenure.paused_timers).retain(|(of, it)| &**of != id || it.name != timer.name);
+        self.remove_timer(&tenure, id, &timer.name);
         Ok(())
+    }
+
+    /// Removes a timer, whether it runs or has been paused by the end of `tenure`.
+    pub(crate) fn remove_timer(self: &Arc<Self>, tenure: &Tenure, id: &str, name: &str) {
+        self.visit(id).with(|actor| actor.rare().timers.remove(name));
+        locked(&tenure.paused_timers).retain(|(of, it)| &**of != id || it.name != name);
     }
 
     fn start_timer(
