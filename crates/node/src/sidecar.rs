@@ -161,9 +161,9 @@ impl Sidecar {
         sidecar.refresh(node, built, configuration, &loaded).await;
         sidecar.apply_profile();
         sidecar.follow_store(node);
-        Box::pin(create_tables(&sidecar.host)).await;
         sidecar.serve(listeners);
         sidecar.follow_profile();
+        Box::pin(create_tables(&sidecar.host)).await;
         sidecar.host.health.set_outbound_ready(true);
         Ok(sidecar)
     }

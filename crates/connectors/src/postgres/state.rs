@@ -43,6 +43,9 @@ const CLEANUP: Duration = Duration::from_secs(3_600);
 const IDLE_CHECK: Duration = Duration::from_secs(60);
 /// Attempts of a change that meets a deadlock or serialization failure.
 const ATTEMPTS: u32 = 5;
+/// Failures to create the tables that do not end by themselves.
+const NEEDS_OPERATOR: [SqlState; 3] =
+    [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_SCHEMA_NAME, SqlState::SYNTAX_ERROR];
 /// The longest TTL whose end the server's timestamps can represent, in milliseconds. A longer TTL never expires.
 const LIFETIME_MAX: i64 = 7_000 * 365 * 24 * 3_600_000;
 
@@ -60,7 +63,7 @@ struct StateStoreInner {
     /// The same for a shard, where writes have the guard's key and etag as `$6` and `$7`.
     guarded: Statements,
     prepared: AtomicBool,
-    /// Whether a ping has tried to create the tables.
+    /// Whether a ping has found the tables, created them or been refused.
     has_tried_tables: AtomicBool,
     has_guard_function: AtomicBool,
     preparing: Mutex<()>,
@@ -181,14 +184,28 @@ impl StateStoreInner {
     async fn ping(&self) -> Result<(), String> {
         self.client.reading_ping().await?;
         if !self.has_tried_tables.load(Ordering::Relaxed) {
-            // Missing rights are no outage. Each request tries again, and reports its own error.
-            if let Err(fault) = self.prepare().await {
-                let component = &self.client.context().component;
-                tracing::warn!("the tables of {component} could not be created: {fault}");
+            match self.create_missing_tables().await {
+                Ok(()) => {}
+                // Missing rights are no outage. Each request tries again, and reports its own error.
+                Err(fault) if fault.code().is_some_and(|code| NEEDS_OPERATOR.contains(code)) => {
+                    let component = &self.client.context().component;
+                    tracing::warn!("the tables of {component} could not be created: {fault}");
+                }
+                // The next ping tries again.
+                Err(_) => return Ok(()),
             }
             self.has_tried_tables.store(true, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    /// Leaves an existing table to the first request, since its migration can take longer than a ping may.
+    async fn create_missing_tables(&self) -> Result<(), PostgresFault> {
+        let missing = Sql::new("SELECT 1 WHERE to_regclass($1) IS NULL", [Type::TEXT]);
+        if self.client.read(&missing, &[&self.tables.state]).await?.is_empty() {
+            return Ok(());
+        }
+        self.prepare().await
     }
 
     /// Creates the tables, once.
