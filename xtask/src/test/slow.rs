@@ -30,6 +30,8 @@ const SLOW: &[(&str, &[&str])] = &[
             "cluster::credentials::a_host_is_evicted_when_its_token_is_revoked_or_expires",
             "cluster::credentials::the_secret_changes_without_a_failed_request",
             "cluster::restarts::events_in_flight_stay_with_their_handlers",
+            "documents::connect::cassandra",
+            "documents::connect::kafka",
             "once::javascript_on_three_nodes",
             "once::python_on_three_nodes",
             "protections::a_thousand_reloads_open_nothing",
