@@ -252,7 +252,8 @@ impl Codec {
         }
         let before = effort.rounded;
         let mut best = None::<(usize, Avro)>;
-        // Why a decimal does not fit says more than a list of the branches.
+        // Why a decimal or an optional value does not fit says more than a list of the branches.
+        let is_optional = union.is_nullable() && union.variants().len() == 2;
         let mut refusal = None;
         for (index, branch) in branches(union) {
             let json = if is_wrapped { unwrapped(json, branch) } else { Some(json) };
@@ -266,7 +267,11 @@ impl Codec {
                         break;
                     }
                 }
-                Some(Err(why)) if is_amount(branch) => refusal = Some(why),
+                Some(Err(why))
+                    if is_amount(branch) || is_optional && !matches!(branch, Schema::Null) =>
+                {
+                    refusal = Some(why)
+                }
                 _ => {}
             }
         }
@@ -340,27 +345,28 @@ impl Codec {
 
 /// `json` as a value of a `schema` that contains no other values.
 fn scalar(schema: &Schema, json: &Json) -> Option<Avro> {
-let bytes = |text: &str| text.chars().map(|one| u8::try_from(one).ok()).collect::<Option<Vec<u8>>>();
-match (schema, json) {
-            (Schema::Null, Json::Null) => Some(Avro::Null),
-            (Schema::Boolean, _) => json.as_bool().map(Avro::Boolean),
-            (Schema::Int, _) => json.as_i64().and_then(|n| n.try_into().ok()).map(Avro::Int),
-            (Schema::Long, _) => json.as_i64().map(Avro::Long),
-            (Schema::Float, _) => double(json)
-                .filter(|number| (*number as f32).is_finite() == number.is_finite())
-                .map(|number| Avro::Float(number as f32)),
-            (Schema::Double, _) => double(json).map(Avro::Double),
-            (Schema::String, _) => json.as_str().map(Avro::from),
-            (Schema::Bytes, Json::String(text)) => bytes(text).map(Avro::Bytes),
-            (Schema::Fixed(fixed), Json::String(text)) => bytes(text)
-                .filter(|all| all.len() == fixed.size)
-                .map(|all| Avro::Fixed(fixed.size, all)),
-            (Schema::Enum(known), Json::String(text)) => {
-                let found = (0..).zip(&known.symbols).find(|(_, symbol)| *symbol == text);
-                found.map(|(index, symbol)| Avro::Enum(index, symbol.clone()))
-            }
-_ => None,
-}
+    let bytes =
+        |text: &str| text.chars().map(|one| u8::try_from(one).ok()).collect::<Option<Vec<u8>>>();
+    match (schema, json) {
+        (Schema::Null, Json::Null) => Some(Avro::Null),
+        (Schema::Boolean, _) => json.as_bool().map(Avro::Boolean),
+        (Schema::Int, _) => json.as_i64().and_then(|n| n.try_into().ok()).map(Avro::Int),
+        (Schema::Long, _) => json.as_i64().map(Avro::Long),
+        (Schema::Float, _) => double(json)
+            .filter(|number| (*number as f32).is_finite() == number.is_finite())
+            .map(|number| Avro::Float(number as f32)),
+        (Schema::Double, _) => double(json).map(Avro::Double),
+        (Schema::String, _) => json.as_str().map(Avro::from),
+        (Schema::Bytes, Json::String(text)) => bytes(text).map(Avro::Bytes),
+        (Schema::Fixed(fixed), Json::String(text)) => bytes(text)
+            .filter(|all| all.len() == fixed.size)
+            .map(|all| Avro::Fixed(fixed.size, all)),
+        (Schema::Enum(known), Json::String(text)) => {
+            let found = (0..).zip(&known.symbols).find(|(_, symbol)| *symbol == text);
+            found.map(|(index, symbol)| Avro::Enum(index, symbol.clone()))
+        }
+        _ => None,
+    }
 }
 
 /// The value that `json` wraps, if it names `branch`: as `long`, or with a logical type as `long.timestamp-millis`.

@@ -1,7 +1,7 @@
 //! Checks JSON against an Avro type: payloads, and the defaults of fields. The value of a union is bare, or on
 //! request wrapped in an object that names its branch.
 
-use super::{Avro, Named, Shape, Type};
+use super::{Avro, Decimal, Named, Shape, Type};
 use serde_json::Value;
 use std::{collections::BTreeMap, ptr};
 
@@ -141,17 +141,15 @@ impl<'a> Validation<'a> {
 
     /// Whether `value` is a decimal that is written as its amount instead of its bytes.
     fn is_amount(&self, kind: &Type, value: &Value) -> bool {
-        let is_decimal = match kind {
-            Type::Bytes(decimal) => decimal.is_some(),
-            Type::Named(index) => {
-                matches!(self.named[*index].shape, Shape::Fixed { decimal: Some(_), .. })
-            }
-            _ => false,
+        let decimal = match kind {
+            Type::Bytes(decimal) => *decimal,
+            Type::Named(index) => match self.named[*index].shape {
+                Shape::Fixed { decimal, .. } => decimal,
+                _ => None,
+            },
+            _ => None,
         };
-        let is_numeric = |text: &str| text.parse().is_ok_and(f64::is_finite);
-        is_decimal
-            && !self.is_default
-            && (value.is_number() || value.as_str().is_some_and(is_numeric))
+        !self.is_default && decimal.is_some_and(|decimal| fits_decimal(decimal, value))
     }
 
     /// Whether `kind` allows `value`, for the types that contain no other values.
@@ -192,4 +190,31 @@ fn fits(kind: &Type, value: &Value, named: &[Named]) -> bool {
         Type::Named(index) => value.is_object() && matches!(named[*index].shape, Shape::Record(_)),
         _ => false,
     }
+}
+
+/// Whether `amount` is within the scale and the precision of a decimal.
+fn fits_decimal(Decimal { precision, scale }: Decimal, amount: &Value) -> bool {
+    let text = match amount {
+        Value::String(text) => text.clone(),
+        // Unlike JSON, Rust writes a double without an exponent.
+        _ if amount.is_f64() => amount.as_f64().unwrap_or_default().to_string(),
+        Value::Number(number) => number.to_string(),
+        _ => return false,
+    };
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(&text);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
+    let are_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    are_digits(whole)
+        && are_digits(fraction)
+        && whole.trim_start_matches('0').len() as u64 <= precision - scale
+        && fraction.trim_end_matches('0').len() as u64 <= scale
+}
+
+#[cfg(test)]
+#[test]
+fn an_amount_must_fit_its_decimal() {
+    let fits =
+        |json: &str| fits_decimal(Decimal { precision: 4, scale: 2 }, &json.parse().unwrap());
+    assert_eq!(["12", "-12.340", "1e-2", r#""012.30""#].map(fits), [true; 4]);
+    assert_eq!(["123", "12.345", "1e-9", r#""1,5""#].map(fits), [false; 4]);
 }
