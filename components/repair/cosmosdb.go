@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"slices"
 	"time"
 
 	"github.com/dapr/components-contrib/contenttype"
@@ -151,9 +152,22 @@ func (c *cosmosDB) Query(ctx context.Context, request *state.QueryRequest) (*sta
 	if page.Limit > 0 {
 		fromStart.Query.Page.Limit = offset + page.Limit
 	}
-	found, err := c.Store.(state.Querier).Query(ctx, &fromStart)
-	if err != nil {
-		return nil, err
+	end := fromStart.Query.Page.Limit
+	for ; ; fromStart.Query.Page.Limit *= 2 {
+		found, err := c.Store.(state.Querier).Query(ctx, &fromStart)
+		if err != nil {
+			return nil, err
+		}
+		items := found.Results
+		isAll := end == 0 || len(items) < fromStart.Query.Page.Limit
+		for _, kind := range hiddenFrom(request) {
+			items = slices.DeleteFunc(items, kind.includes)
+		}
+		if end > 0 && len(items) >= end {
+			return pageOf(items[offset:end], offset, page.Limit), nil
+		}
+		if isAll {
+			return pageOf(items[min(offset, len(items)):], offset, page.Limit), nil
+		}
 	}
-	return pageOf(found.Results[min(offset, len(found.Results)):], offset, page.Limit), nil
 }

@@ -15,14 +15,20 @@ import (
 )
 
 // openCosmosDB opens the component on a mock that holds one document, and has three results for every query.
+// An inbox id precedes them, and expires after the first query.
 func openCosmosDB(t *testing.T) (state.Store, *atomic.Pointer[cosmosdb.CosmosItem]) {
 	var stored atomic.Pointer[cosmosdb.CosmosItem]
+	var isExpired atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case !strings.Contains(r.URL.Path, "/docs"):
 			fmt.Fprint(w, "{}")
 		case r.Header.Get("x-ms-documentdb-query") != "":
-			fmt.Fprint(w, `{"Documents": [{"id": "a"}, {"id": "b"}, {"id": "c"}]}`)
+			inbox := `{"id": "app||inbox:1", "value": true},`
+			if isExpired.Swap(true) {
+				inbox = ""
+			}
+			fmt.Fprintf(w, `{"Documents": [%s {"id": "a"}, {"id": "b"}, {"id": "c"}]}`, inbox)
 		case r.Method == http.MethodPost:
 			var document cosmosdb.CosmosItem
 			if err := json.NewDecoder(r.Body).Decode(&document); err != nil {

@@ -32,6 +32,9 @@ var (
 	isExpired = bson.M{"$not": bson.A{isLive}}
 )
 
+// The runtime's outbox records, outbox||APP||NAME, come and go by themselves, which would shift the offsets of pages.
+var isOutsideOutbox = bson.M{"_id": bson.M{"$not": bson.M{"$regex": `^outbox\|\|.*\|\|`}}}
+
 type mongoDB struct {
 	ruled
 	collection      *mongo.Collection
@@ -147,7 +150,16 @@ func (m *mongoDB) Query(ctx context.Context, request *state.QueryRequest) (*stat
 	if err := query.NewQueryBuilder(built).BuildQuery(&request.Query); err != nil {
 		return nil, protocol.Refuse(codes.InvalidArgument, "%v", err)
 	}
-	filter := bson.M{"$and": bson.A{*private[any](built, "filter"), bson.M{"$expr": isLive}}}
+	conditions := bson.A{*private[any](built, "filter"), bson.M{"$expr": isLive}, isOutsideOutbox}
+	for _, kind := range hiddenFrom(request) {
+		isHidden := bson.M{"_id": bson.M{"$regex": kind.key.String()}}
+		if kind.value != "" {
+			// It may have been saved as bytes or as JSON.
+			isHidden["value"] = bson.M{"$in": bson.A{kind.value, mongoValue(json.RawMessage(kind.value))}, "$not": bson.M{"$type": "array"}}
+		}
+		conditions = append(conditions, bson.M{"$nor": bson.A{isHidden}})
+	}
+	filter := bson.M{"$and": conditions}
 	page := *private[*options.FindOptions](built, "opts")
 	order, _ := page.Sort.(bson.D)
 	cursor, err := m.collection.Find(ctx, filter, page.SetSort(append(order, bson.E{Key: "_id", Value: 1})))

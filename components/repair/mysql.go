@@ -6,7 +6,9 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/dapr/components-contrib/state"
@@ -20,6 +22,8 @@ const (
 
 	deadlockAttempts = 20
 	deadlockPause    = 5 * time.Millisecond
+
+	allowInexactKeys = "allowInexactKeys"
 
 	mysqlDuplicateKey = 1062
 	mysqlDeadlock     = 1213
@@ -45,7 +49,50 @@ func (m *mySQL) Init(ctx context.Context, settings state.Metadata) error {
 	m.db.SetMaxIdleConns(connectionsMax)
 	m.db.SetConnMaxIdleTime(idleTimeout)
 	// The component has checked the name.
-	m.deleteExpired = "DELETE FROM " + *private[string](m.Store, "tableName") + " WHERE id = ? AND expiredate <= CURRENT_TIMESTAMP"
+	table := *private[string](m.Store, "tableName")
+	m.deleteExpired = "DELETE FROM " + table + " WHERE id = ? AND expiredate <= CURRENT_TIMESTAMP"
+	if allowed, _ := settings.GetProperty(allowInexactKeys); allowed == "true" {
+		return nil
+	}
+	return m.requireExactKeys(ctx, table)
+}
+
+// requireExactKeys gives an empty table a binary collation. By default, "ab" and "AB" are one key, actor or inbox id.
+// A table with rows is not changed: that would lock it, and its apps may rely on other spellings.
+func (m *mySQL) requireExactKeys(ctx context.Context, table string) error {
+	// This comes first, since another instance may change the collation and then write.
+	var hasRows bool
+	if err := m.db.QueryRowContext(ctx, "SELECT EXISTS (SELECT 1 FROM "+table+")").Scan(&hasRows); err != nil {
+		return err
+	}
+	const column = `SELECT COLUMN_TYPE, COLLATION_NAME FROM information_schema.COLUMNS
+		WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = ? AND COLUMN_NAME = 'id'`
+	var kind string
+	var collation sql.NullString
+	if err := m.db.QueryRowContext(ctx, column, table).Scan(&kind, &collation); err != nil {
+		return err
+	}
+	if !collation.Valid || strings.HasSuffix(collation.String, "_nopad_bin") {
+		return nil
+	}
+	// MySQL and MariaDB have different names for the collation in which trailing spaces count too.
+	const best = `SELECT COALESCE(MAX(COLLATION_NAME), 'utf8mb4_bin') FROM information_schema.COLLATIONS
+		WHERE COLLATION_NAME IN ('utf8mb4_0900_bin', 'utf8mb4_nopad_bin')`
+	var exact string
+	if err := m.db.QueryRowContext(ctx, best).Scan(&exact); err != nil {
+		return err
+	}
+	if collation.String == exact {
+		return nil
+	}
+	alter := fmt.Sprintf("ALTER TABLE %s MODIFY id %s CHARACTER SET utf8mb4 COLLATE %s NOT NULL", table, kind, exact)
+	refusal := inexactKeys(collation.String, alter)
+	if hasRows {
+		return refusal
+	}
+	if _, err := m.db.ExecContext(ctx, alter); err != nil {
+		return fmt.Errorf("%w (%w)", refusal, err)
+	}
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -116,6 +117,78 @@ func TestServerKeysStayApart(t *testing.T) {
 	ours, _ := openStores(t, state.FeatureETag)
 	if ours.Set(t.Context(), &state.SetRequest{Key: "app||cart||1", Value: []byte("1")}) == nil {
 		expect(t, ours, "app||cart||2", "")
+	}
+	check(t, ours.Set(t.Context(), &state.SetRequest{Key: "app||rene", Value: []byte("1")}))
+	expect(t, ours, "app||Rene", "")
+	expect(t, ours, "app||rené", "")
+}
+
+func TestServerAUsedTableWithInexactKeysNeedsConsent(t *testing.T) {
+	if os.Getenv("STORE_TYPE") != "state.mysql" {
+		t.Skip("needs MySQL")
+	}
+	var settings state.Metadata
+	check(t, json.Unmarshal([]byte(os.Getenv("STORE_SETTINGS")), &settings.Properties))
+	settings.Properties["tableName"] = "inexact"
+	open := func(allowed string) (state.Store, error) {
+		store := newMySQL(mysql.NewMySQLStateStore(logger.NewLogger("test")))
+		t.Cleanup(func() { store.Close() })
+		settings.Properties[allowInexactKeys] = allowed
+		return store, store.Init(t.Context(), settings)
+	}
+	store, err := open("true")
+	check(t, err)
+	check(t, store.Set(t.Context(), &state.SetRequest{Key: "ab", Value: []byte("1")}))
+	expect(t, store, "AB", "1")
+	if _, err = open("false"); err == nil {
+		t.Fatal("the table was accepted")
+	}
+	_, padding := store.(*mySQL).db.ExecContext(t.Context(), "ALTER TABLE inexact MODIFY id VARCHAR(255) COLLATE utf8mb4_bin NOT NULL")
+	check(t, padding)
+	if _, err = open("false"); err == nil {
+		t.Fatal("a table that ignores trailing spaces was accepted")
+	}
+	advice := strings.Split(err.Error(), "`")[1]
+	_, err = store.(*mySQL).db.ExecContext(t.Context(), advice)
+	check(t, err)
+	store, err = open("false")
+	check(t, err)
+	expect(t, store, "ab", "1")
+	expect(t, store, "AB", "")
+	expect(t, store, "ab ", "")
+}
+
+func TestServerOutboxRecordsDoNotShiftPages(t *testing.T) {
+	ours, _ := openStores(t, state.FeatureQueryAPI)
+	for _, key := range []string{"outbox||shop||1", "outbox||value", "shop||value"} {
+		check(t, ours.Set(t.Context(), &state.SetRequest{Key: key, Value: json.RawMessage(`{"paged":1}`)}))
+	}
+	var request state.QueryRequest
+	check(t, json.Unmarshal([]byte(`{"filter": {"EQ": {"paged": 1}}, "page": {"limit": 1, "token": "1"}}`), &request.Query))
+	found, err := ours.(state.Querier).Query(t.Context(), &request)
+	check(t, err)
+	if len(found.Results) != 1 || found.Results[0].Key != "shop||value" {
+		t.Errorf("the second page has %v", found.Results)
+	}
+}
+
+func TestServerInboxIdsCountOnlyIfAskedFor(t *testing.T) {
+	ours, _ := openStores(t, state.FeatureQueryAPI)
+	values := map[string]any{
+		"0||inbox:1": []byte("true"), "0||inbox:2": json.RawMessage("true"), "0||inbox:own": json.RawMessage("[true]"),
+		"0||outrigger-receipt:1": []byte("1"), "0||value": []byte("true"),
+	}
+	for key, value := range values {
+		check(t, ours.Set(t.Context(), &state.SetRequest{Key: key, Value: value}))
+	}
+	for prefix, second := range map[string]string{"": "0||value", "inbox:": "0||inbox:2"} {
+		request := state.QueryRequest{Metadata: map[string]string{"prefix": prefix}}
+		check(t, json.Unmarshal([]byte(`{"page": {"limit": 1, "token": "1"}}`), &request.Query))
+		found, err := ours.(state.Querier).Query(t.Context(), &request)
+		check(t, err)
+		if len(found.Results) != 1 || found.Results[0].Key != second {
+			t.Errorf("with the prefix %q, the second page has %v", prefix, found.Results)
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -114,6 +115,11 @@ func bytesUnlessExact(accept func(part any) bool) rule {
 		}
 		return nil
 	}
+}
+
+// inexactKeys refuses a table whose collation the statement alter would make binary.
+func inexactKeys(collation, alter string) error {
+	return fmt.Errorf("the collation %s treats different keys as equal: run `%s`, or set %s to true", collation, alter, allowInexactKeys)
 }
 
 // mentions is for components that turn the errors of their clients into text.
