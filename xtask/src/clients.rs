@@ -92,14 +92,14 @@ pub(crate) fn test(binary: &Path) -> Result<Tally> {
 }
 
 /// Writes the wheel and the npm package into `out`, each without and with `binary` and the program in the folder `companion`.
-pub(crate) fn pack(binary: &Path, companion: &Path, out: &Path) -> Result<()> {
+pub(crate) fn pack(binary: &Path, companion: Option<&Path>, out: &Path) -> Result<()> {
     install()?;
     let wheels = r#"python -m build --wheel --no-isolation --outdir "$OUT"; WHEEL_BINARY=$BINARY WHEEL_COMPANION=$COMPANION python -m build --wheel --no-isolation --outdir "$OUT""#;
     let tarballs = r#"npm run --silent build; npm run --silent package -- --out "$OUT"; npm run --silent package -- --out "$OUT" --binary "$BINARY" --companion "$COMPANION""#;
     for (folder, text) in [(PYTHON, wheels), (TYPESCRIPT, tarballs)] {
         shell::output(
             script(folder, text)?
-                .env("COMPANION", companion)
+                .env("COMPANION", companion.map(Path::as_os_str).unwrap_or_default())
                 .env("OUT", fs::canonicalize(out)?)
                 .env("BINARY", fs::canonicalize(binary)?),
         )?;
@@ -128,7 +128,7 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
     let binary = fs::canonicalize(binary)?;
     let outside =
         Outside(env::temp_dir().join(format!("outrigger-packages-{}", std::process::id())));
-    pack(&binary, &crate::components::build()?, &outside.folder("built")?)?;
+    pack(&binary, Some(crate::components::build()?.as_path()), &outside.folder("built")?)?;
     let mut tally = Tally::default();
     let mut run = |folder: &Path, text: &str| -> Result<()> {
         shell::run(script(folder, text)?.env("BINARY", &binary).env("CHECKOUT", shell::root()?))?;

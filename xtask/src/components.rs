@@ -29,9 +29,15 @@ pub(crate) fn run(folders: &[String]) -> Result<()> {
         let staged = program.with_extension("new");
         fs::copy(built.join(PROGRAM), &staged)?;
         fs::rename(staged, &program)?;
+        fs::write(folder.join(LICENCES), fs::read(built.join(LICENCES))?)?;
         shell::say(&format!("    wrote {}", program.display()));
     }
     Ok(())
+}
+
+/// Whether `folder` has the program and its licences.
+pub(crate) fn is_in(folder: &Path) -> bool {
+    [PROGRAM, LICENCES].iter().all(|file| folder.join(file).is_file())
 }
 
 /// Gives all Go commands that `command` runs the same options, so that they share their compiled packages.

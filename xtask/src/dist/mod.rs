@@ -21,13 +21,16 @@ use std::{
 const TRAINING: [&[&str]; 3] = [&["builds"], &["reads", "hosts", "drain"], &["flow", "64", "5"]];
 
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
-    let companion = step("the companion", components::build)?;
-    let binary = match arguments {
-        [] => optimised()?,
-        [flag, binary] if flag == "--binary" => fs::canonicalize(binary)?,
+    let (companion, binary) = match arguments {
+        [] => (Some(step("the companion", components::build)?), optimised()?),
+        [flag, binary] if flag == "--binary" => {
+            let binary = fs::canonicalize(binary)?;
+            let folder = binary.parent().filter(|folder| components::is_in(folder));
+            (folder.map(Path::to_path_buf), binary)
+        }
         _ => bail!("dist takes no arguments, or --binary FILE"),
     };
-    step("packages", || packages::write(&binary, &companion))
+    step("packages", || packages::write(&binary, companion.as_deref()))
 }
 
 fn optimised() -> Result<PathBuf> {

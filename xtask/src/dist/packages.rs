@@ -27,17 +27,18 @@ const COPIED: [(&str, &str); 4] = [
 ];
 
 /// `companion` is the folder with that program and its licences.
-pub(super) fn write(binary: &Path, companion: &Path) -> Result<()> {
+pub(super) fn write(binary: &Path, companion: Option<&Path>) -> Result<()> {
     let (out, root) = (shell::target()?.join("packages"), shell::target()?.join("package-root"));
     recreate(&out)?;
     recreate(&root)?;
     lay_out(binary, &root.join("usr"))?;
-    put(&root.join("usr/bin").join(PROGRAM), &fs::read(companion.join(PROGRAM))?, 0o755)?;
-    put(
-        &root.join("usr/share/doc/outrigger").join(LICENCES),
-        &fs::read(companion.join(LICENCES))?,
-        0o644,
-    )?;
+    if let Some(folder) = companion {
+        put(&root.join("usr/bin").join(PROGRAM), &fs::read(folder.join(PROGRAM))?, 0o755)?;
+        let licences = fs::read(folder.join(LICENCES))?;
+        put(&root.join("usr/share/doc/outrigger").join(LICENCES), &licences, 0o644)?;
+    } else {
+        shell::say("    no companion: `cargo xtask components FOLDER` puts it beside the binary");
+    }
     let name = format!("outrigger-{VERSION}-{ARCH}-linux");
     let mut tar =
         shell::command("tar", &["--create", "--gzip", "--owner=0", "--group=0", "--sort=name"]);
