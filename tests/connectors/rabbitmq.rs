@@ -52,6 +52,14 @@ fn with_entry(text: &str, name: &str, value: &str) -> NewMessage {
     NewMessage { metadata: [(name.into(), value.into())].into(), ..message(text) }
 }
 
+fn trigger() -> String {
+    let trigger = json!({
+        "apiVersion": "outrigger.dev/v1", "kind": "Workflow", "metadata": {"name": "ship"}, "scopes": ["shop"],
+        "spec": {"triggers": [{"pubsub": "bus", "topic": "sold"}]},
+    });
+    trigger.to_string()
+}
+
 fn get(path: &str) -> Result<Value> {
     server().ask("GET", path, &Value::Null)
 }
@@ -228,13 +236,9 @@ async fn a_temporary_queue_keeps_its_events_in_order_through_long_retries_and_a_
 fn the_queue_of_a_trigger_is_permanent_whatever_the_consumer_id() -> Result<()> {
     let entries =
         [("host", &*server().address()), ("consumerID", "{uuid}"), ("queueType", "quorum")];
-    let trigger = json!({
-        "apiVersion": "outrigger.dev/v1", "kind": "Workflow", "metadata": {"name": "ship"}, "scopes": ["shop"],
-        "spec": {"triggers": [{"pubsub": "bus", "topic": "sold"}]},
-    });
     let _node = Start::sidecar("shop")
         .resource("bus.yaml", &components::component("bus", KIND, "v1", &entries))
-        .resource("ship.yaml", &trigger.to_string())
+        .resource("ship.yaml", &trigger())
         .ready()?;
     assert_eq!(
         eventually("the queue", || get("queues/%2F/shop--ship-sold").ok())["type"],
@@ -284,5 +288,64 @@ fn the_binding_retries_a_failure_and_declares_a_deleted_queue_again() -> Result<
     server().ask("DELETE", "queues/%2F/tasks", &Value::Null)?;
     send("second");
     eventually("the second message", || seen("second", 0));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_is_bound_again_after_its_exchange_was_deleted() -> Result<()> {
+    let broker = broker(&[]);
+    let recorder = Recorder::acks(0);
+    let _handle = subscribe(&broker, options("cut", &[]), &recorder).await?;
+    server().ask("DELETE", "exchanges/%2F/cut", &Value::Null)?;
+    eventually("the binding", || get("bindings/%2F/e/cut/q/app-cut").ok()?.get(0).cloned());
+    publish(&broker, "cut", &["1"]).await?;
+    recorder.received(1).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_direct_exchange_refuses_readers_of_all_events() -> Result<()> {
+    let entries = [("host", &*server().address()), ("exchangeKind", "direct")];
+    let start = Start::sidecar("shop")
+        .resource("bus.yaml", &components::component("bus", KIND, "v1", &entries))
+        .resource("ship.yaml", &trigger());
+    let refusal = start.ready().err().context("it starts")?.to_string();
+    ensure!(refusal.contains("trigger 1 of ship would miss"), "{refusal}");
+    let all = SubscribeOptions::new("direct", "app--ship");
+    let refused = subscribe(&broker(&entries[1..]), all, &Recorder::acks(0)).await.err();
+    assert!(refused.context("it is accepted")?.to_string().contains("a direct exchange"));
+    Ok(())
+}
+
+#[test]
+fn an_event_from_an_outbox_has_its_routing_key() -> Result<()> {
+    server().make_group("saved", "app")?;
+    let bus = components::component("bus", KIND, "v1", &[("host", &*server().address())]);
+    let outbox = [("outboxPublishPubsub", "bus"), ("outboxPublishTopic", "saved")];
+    let store = components::component("store", "state.outrigger", "v1", &outbox);
+    let node =
+        Start::sidecar("shop").resource("a.yaml", &bus).resource("b.yaml", &store).ready()?;
+    for operation in ["upsert", "publish"] {
+        let request = json!({"key": "saved", "value": 1, "metadata": {"routingKey": "eu.DE"}});
+        let body = json!({"operations": [{"operation": operation, "request": request}]});
+        assert_eq!(node.post("/v1.0/state/store/transaction", &body)?.status, 204);
+        assert_eq!(eventually(operation, || server().take("app-saved"))["routing_key"], "eu.DE");
+    }
+    Ok(())
+}
+
+#[test]
+fn daprs_message_id_does_not_deduplicate() -> Result<()> {
+    server().make_group("named", "app")?;
+    let bus = components::component("bus", KIND, "v1", &[("host", &*server().address())]);
+    let node = Start::sidecar("shop").resource("a.yaml", &bus).ready()?;
+    for (spelling, count) in [("messageID", 3), ("messageId", 1)] {
+        let path = format!("/v1.0/publish/bus/named?metadata.{spelling}=one");
+        for number in 0..3 {
+            assert_eq!(node.post(&path, &json!(number))?.status, 204);
+        }
+        let taken = Vec::from_iter(std::iter::from_fn(|| server().take("app-named")));
+        assert_eq!(taken.len(), count, "{spelling}");
+        assert_eq!(taken[0]["properties"]["message_id"], "one");
+    }
     Ok(())
 }

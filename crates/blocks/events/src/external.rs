@@ -120,6 +120,12 @@ pub trait ExternalBroker: Send + Sync + 'static {
         false
     }
 
+    /// Whether Dapr has metadata such as `messageID` for a property of this system's messages, which need not be unique. Only the
+    /// exact spelling `messageId` then asks for deduplication.
+    fn has_id_property(&self) -> bool {
+        false
+    }
+
     /// Whether the component asks for unlimited retries, whatever the policy says, unless there is a dead-letter topic.
     fn retries_for_ever(&self) -> bool {
         false

@@ -66,6 +66,20 @@ pub(crate) struct DeadLetters {
     pub(crate) newest: Notes,
 }
 
+/// Whether the embedded broker called `broker` has topics, groups or delayed events.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn is_broker_used(snapshot: &dyn Snapshot, broker: &str) -> Result<bool, StoreFault> {
+    let name = (broker.to_owned(),);
+    for range in [TOPICS.range(&name), GROUPS.range(&name), LATER.range(&name)] {
+        if !snapshot.scan(&range, 1, Direction::Forward).await?.entries.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// The groups of `broker`, or of all brokers.
 pub(crate) fn groups<'a>(
     snapshot: &'a dyn Snapshot,

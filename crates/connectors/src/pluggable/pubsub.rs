@@ -118,6 +118,11 @@ fn bulk_result(
 }
 
 impl ExternalBroker for PluggableBroker {
+    fn has_id_property(&self) -> bool {
+        // Such as `MessageId` of Service Bus.
+        self.link.is_to_companion()
+    }
+
     fn publish<'a>(
         &'a self,
         topic: &'a str,

@@ -14,6 +14,7 @@ use super::{
     fault::Fault,
     message::{Outgoing, earlier_deliveries},
     publisher::{Destination, Publisher},
+    topology::Routing,
 };
 use futures_util::{FutureExt, StreamExt};
 use lapin::{
@@ -43,12 +44,15 @@ const LINGER_MAX: Duration = Duration::from_secs(10);
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 /// How often both count the consumers meanwhile.
 const HANDOVER_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the queue is bound again.
+const REBIND_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What the task shares with its reader.
 pub(super) struct Intake {
     pub(super) publisher: Arc<Publisher>,
     pub(super) channel: Channel,
     pub(super) queue: ShortString,
+    pub(super) routing: Option<Routing>,
     pub(super) lingers: bool,
     /// After how many deliveries a message is renewed.
     pub(super) renew_after: Option<i64>,
@@ -82,12 +86,30 @@ impl Intake {
         tokio::select! {
             () = reader.closed() => {}
             () = self.count_on_request() => {}
+            () = self.keep_bound() => {}
             Err(fault) = self.forward_all(&mut consumer, &reader) => drop(self.failure.set(fault)),
         }
         if self.lingers && reader.is_closed() {
             self.wait_while(|consumers| consumers == 1, LINGER_MAX).await;
             // Before the consumer is dropped, so that its messages are back in the queue when it no longer counts.
             self.close().await;
+        }
+    }
+
+    /// A deleted exchange takes its bindings with it, and the server tells no consumer.
+    async fn keep_bound(&self) {
+        let Some(routing) = &self.routing else { return std::future::pending().await };
+        let server = &self.publisher.server;
+        let mut has_failed = false;
+        loop {
+            server.context.world.sleep(REBIND_INTERVAL).await;
+            let restored = Box::pin(routing.restore(server)).await;
+            // The consumer goes on, since its end might delete the queue.
+            if !has_failed && let Err(error) = &restored {
+                let queue = self.queue.as_str();
+                tracing::warn!(queue, %error, "the queue cannot be bound again, and may miss events");
+            }
+            has_failed = restored.is_err();
         }
     }
 

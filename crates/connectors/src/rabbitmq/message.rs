@@ -22,6 +22,8 @@ const ID: &str = "Outrigger-Id";
 const DELIVERY_COUNT: &str = "x-delivery-count";
 /// What `publishMessagePropertiesToMetadata` puts in front of each name.
 pub(super) const PROPERTY_PREFIX: &str = "metadata.";
+/// The `routingKey` of an event from an outbox, which turns the metadata of an operation into attributes.
+const OUTBOX_KEY: &str = "cloudevent.routingkey";
 /// The delivery modes.
 pub(super) const TRANSIENT: u8 = 1;
 const PERSISTENT: u8 = 2;
@@ -67,7 +69,8 @@ impl Outgoing {
         if let Some(lifetime) = lifetime {
             properties = properties.with_expiration(milliseconds(lifetime).to_string().into());
         }
-        let routing_key = property("routingKey")?.unwrap_or_default();
+        let routing_key = entry(&metadata, "routingKey").or_else(|| entry(&metadata, OUTBOX_KEY));
+        let routing_key = short("routingKey", routing_key.unwrap_or_default())?;
         let mut headers = headers(metadata)?;
         let id = format!("{:016x}{:016x}", world.random(), world.random());
         headers.insert(ID.into(), text_value(id));

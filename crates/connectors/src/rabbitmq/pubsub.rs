@@ -7,7 +7,7 @@ use super::{
     publisher::{Destination, Publisher},
     reader::{QueueReader, Terms},
     server::Server,
-    topology::{DeadLetters, Exchange, Queue, short},
+    topology::{DeadLetters, Exchange, Queue, Routing, short},
 };
 use crate::{
     ConnectorContext,
@@ -184,14 +184,19 @@ impl RabbitBroker {
         })
     }
 
-    fn routing_keys(&self, group: &str) -> Vec<ShortString> {
+    fn routing_keys(&self, group: &str) -> Result<Vec<ShortString>, Fault> {
         if !self.subscription.routing_keys.is_empty() {
-            return self.subscription.routing_keys.clone();
+            return Ok(self.subscription.routing_keys.clone());
         }
         // The runtime's own readers, such as triggers, have no metadata in which to ask for all events.
-        let wants_all =
-            *group != *self.own_group && self.options.exchange_kind == ExchangeKind::Topic;
-        vec![ShortString::from(if wants_all { "#" } else { "" })]
+        let wants_all = *group != *self.own_group;
+        match self.options.exchange_kind {
+            ExchangeKind::Topic if wants_all => Ok(vec![ShortString::from("#")]),
+            ExchangeKind::Direct if wants_all => Err(Fault::Invalid(format!(
+                "a direct exchange cannot give {group} all events: exchangeKind must be topic or fanout"
+            ))),
+            _ => Ok(vec![ShortString::default()]),
+        }
     }
 
     /// Declares the exchange `dlx-QUEUE` with the queue `dlq-QUEUE`, and has `queue` send its rejected messages there.
@@ -214,13 +219,14 @@ impl RabbitBroker {
         let options = &*self.options;
         let is_tail = group.starts_with(TAIL_GROUP);
         let exchange = self.exchange(topic)?;
+        let keys = self.routing_keys(group)?;
         let mut queue = self.queue(topic, group)?;
         let mut dead_letters = None;
         if options.has_dead_letters && !is_tail {
             dead_letters = Some(self.add_dead_letters(&mut queue).await?);
         }
         let is_auto_deleted = queue.declare(server).await?;
-        queue.bind(server, &exchange, &self.routing_keys(group)).await?;
+        queue.bind(server, &exchange, &keys).await?;
         let is_new = self.remember(topic, group, &queue.name);
         if is_new && is_auto_deleted && !is_tail && options.auto_delete != Some(true) {
             tracing::warn!(
@@ -234,7 +240,9 @@ impl RabbitBroker {
             self.subscription.in_flight.saturating_mul(if options.is_ordered { 1 } else { 2 });
         let system = server.access.system();
         let source = Source { system, topic: topic.to_owned(), group: queue.name.to_string() };
+        let name = queue.name.clone();
         let terms = Terms {
+            routing: Some(Routing { exchange, queue, keys }),
             prefetch: match options.prefetch {
                 Some(count) if !options.is_ordered => count,
                 _ => u16::try_from(ahead).unwrap_or(u16::MAX),
@@ -249,7 +257,7 @@ impl RabbitBroker {
             with_properties: options.with_properties,
             _membership: Some(Membership::join(&server.context, source, group)),
         };
-        QueueReader::open(&self.publisher, queue.name, terms).await
+        QueueReader::open(&self.publisher, name, terms).await
     }
 
     /// Returns whether the group is new.
@@ -321,6 +329,10 @@ impl ExternalBroker for RabbitBroker {
 
     fn takes_back(&self, _: Cause) -> bool {
         self.options.has_dead_letters
+    }
+
+    fn has_id_property(&self) -> bool {
+        true
     }
 
     fn retries_for_ever(&self) -> bool {

@@ -5,7 +5,11 @@
 //! That timeout would delete a queue that ends with its last consumer, so the reader of such a queue has itself replaced earlier.
 
 use super::{
-    fault::Fault, intake::Intake, message::received, publisher::Publisher, topology::DeadLetters,
+    fault::Fault,
+    intake::Intake,
+    message::received,
+    publisher::Publisher,
+    topology::{DeadLetters, Routing},
 };
 use crate::sharing::Membership;
 use futures_util::future::try_join_all;
@@ -43,6 +47,7 @@ pub(super) struct Terms {
     /// Whether a message without further retries goes back to the queue.
     pub(super) requeues: bool,
     pub(super) is_ordered: bool,
+    pub(super) routing: Option<Routing>,
     pub(super) dead_letters: Option<DeadLetters>,
     pub(super) renew_after: Option<i64>,
     pub(super) with_properties: bool,
@@ -80,7 +85,7 @@ impl QueueReader {
     pub(super) async fn open(
         publisher: &Arc<Publisher>,
         queue: ShortString,
-        terms: Terms,
+        mut terms: Terms,
     ) -> Result<Self, Fault> {
         let server = &publisher.server;
         let channel = server.channel().await?;
@@ -89,6 +94,7 @@ impl QueueReader {
             publisher: Arc::clone(publisher),
             channel,
             queue,
+            routing: terms.routing.take(),
             lingers: terms.is_auto_deleted,
             renew_after: terms.renew_after,
             replace: Notify::new(),

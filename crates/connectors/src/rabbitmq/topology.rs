@@ -82,6 +82,15 @@ impl Queue {
         keys: &[ShortString],
     ) -> Result<(), Fault> {
         exchange.declare(server).await?;
+        self.bind_to_existing(server, exchange, keys).await
+    }
+
+    async fn bind_to_existing(
+        &self,
+        server: &Server,
+        exchange: &Exchange,
+        keys: &[ShortString],
+    ) -> Result<(), Fault> {
         let channel = server.channel().await?;
         for key in keys {
             let request = channel.queue_bind(
@@ -94,6 +103,28 @@ impl Queue {
             server.request(request).await?;
         }
         Ok(())
+    }
+}
+
+/// Which messages of an exchange a queue gets.
+pub(super) struct Routing {
+    pub(super) exchange: Exchange,
+    pub(super) queue: Queue,
+    pub(super) keys: Vec<ShortString>,
+}
+
+impl Routing {
+    /// Binds the queue again, and declares the exchange if that has gone.
+    pub(super) async fn restore(&self, server: &Server) -> Result<(), Fault> {
+        let Self { exchange, queue, keys } = self;
+        match queue.bind_to_existing(server, exchange, keys).await {
+            Err(Fault::Client(error))
+                if matches!(refusal(&error), Some((AMQPSoftError::NOTFOUND, _))) =>
+            {
+                queue.bind(server, exchange, keys).await
+            }
+            other => other,
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Refuses Kafka's `consumerGroup` where it puts two readers of one topic into the same group.
 //!
 //! Kafka would take them for two instances of one reader, and give each only a part of the events. So would a broker whose
-//! topics are plain queues.
+//! topics are plain queues. Also refuses triggers and replies on a direct exchange of RabbitMQ, where they would miss events.
 
 use super::plugged::Plugged;
 use crate::{check::Strictness, settings::app::AppSettings};
@@ -15,6 +15,7 @@ use std::{
 };
 
 const KAFKA: &str = "pubsub.kafka";
+const RABBITMQ: &str = "pubsub.rabbitmq";
 const FIXED_GROUP: &str = "consumerGroup";
 const APP: &str = "the app's subscription";
 
@@ -29,6 +30,9 @@ pub(super) fn check(
     for component in declared {
         let name = &component.head.name;
         let link = built.of::<Plugged>().get(name).map(|plugged| &plugged.0);
+        if link.is_none() {
+            check_direct_exchange(component, built, app)?;
+        }
         // A user's own program also has one group, but may give each reader every event.
         let has_one_group = link.is_some_and(|link| {
             link.only_group().is_some()
@@ -70,6 +74,30 @@ pub(super) fn check(
         let reserved = ReservedTopics::new(reserved, expects_app);
         let is_strict = has_one_group || strictness == Strictness::Strict;
         built.insert(name.clone(), Arc::new(reserved.strict(is_strict)));
+    }
+    Ok(())
+}
+
+/// The connector refuses these readers too, but only once the runtime has started.
+fn check_direct_exchange(
+    component: &Component,
+    built: &Components,
+    app: &AppSettings,
+) -> Result<(), Failure> {
+    let is_direct =
+        component.type_name == RABBITMQ && component.literal("exchangeKind") == Some("direct");
+    let pubsub = built.of::<PubsubComponent>().get(&component.head.name);
+    let Some(pubsub) = pubsub.filter(|it| is_direct && it.broker.is_external()) else {
+        return Ok(());
+    };
+    for (topic, readers) in readers_by_topic(built, pubsub, app) {
+        if let Some(reader) = readers.iter().find(|reader| *reader != APP) {
+            let message = format!(
+                "on a direct exchange, {reader} would miss the events of {topic} that have a routingKey"
+            );
+            return Err(unusable(component, &message)
+                .help("use a component whose exchangeKind is topic or fanout"));
+        }
     }
     Ok(())
 }

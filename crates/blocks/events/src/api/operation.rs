@@ -593,7 +593,12 @@ impl<'a> Topic<'a> {
     ) -> Result<NewMessage, String> {
         // An event may carry its own time to live.
         let ttl = event.and_then(lifetime).map(|ttl| now.plus(ttl));
-        let id = find_entry(metadata, names::MESSAGE_ID).filter(|id| !id.is_empty());
+        let id = if self.component.broker.has_id_property() {
+            metadata.get(names::MESSAGE_ID).map(String::as_str)
+        } else {
+            find_entry(metadata, names::MESSAGE_ID)
+        };
+        let id = id.filter(|id| !id.is_empty());
         let within = self.component.deduplication_window;
         Ok(NewMessage {
             urgent: is_urgent(metadata),

@@ -169,6 +169,11 @@ impl AnyBroker {
         matches!(self, Self::External(external) if external.broker.takes_back(cause))
     }
 
+    /// See [`ExternalBroker::has_id_property`].
+    pub(crate) fn has_id_property(&self) -> bool {
+        matches!(self, Self::External(external) if external.broker.has_id_property())
+    }
+
     /// Whether another system keeps the topics.
     #[must_use]
     pub fn is_external(&self) -> bool {

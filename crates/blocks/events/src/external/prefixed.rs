@@ -103,6 +103,10 @@ impl ExternalBroker for PrefixedTopics {
         self.broker.takes_back(cause)
     }
 
+    fn has_id_property(&self) -> bool {
+        self.broker.has_id_property()
+    }
+
     fn retries_for_ever(&self) -> bool {
         self.broker.retries_for_ever()
     }
