@@ -147,3 +147,15 @@ fn kafka_and_bindings_are_pinged() -> Result<()> {
     until_away(&node, &["kafka-gone", "web-gone"]);
     Ok(())
 }
+
+#[test]
+fn a_service_behind_a_proxy_is_not_probed_directly() -> Result<()> {
+    let nobody = format!("http://127.0.0.1:{}", ports::free());
+    let mut start = Start::sidecar("shop").environment("HTTP_PROXY", &nobody);
+    for (name, url) in [("far", "http://shop.test"), ("near", &*nobody)] {
+        let text = component(name, "bindings.http", &[("url", url)]).replace("\"v2\"", "\"v1\"");
+        start = start.resource(&format!("{name}.yaml"), &text);
+    }
+    until_away(&start.ready()?, &["near"]);
+    Ok(())
+}

@@ -6,7 +6,8 @@ use crate::{
 };
 use outrigger_command::Environment;
 use outrigger_command::failure::{Exit, Failure, source};
-use outrigger_resources::{Body, Component, Issue, Origin, Resource, Severity};
+use outrigger_connectors::pluggable::companion;
+use outrigger_resources::{Body, Component, Issue, Origin, Resource, Severity, codes};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -113,7 +114,11 @@ impl Cache {
 
 /// Reads `paths`, without adding default components.
 fn read_without_defaults(paths: &[PathBuf]) -> Loaded {
-    let (resources, issues) = outrigger_resources::load(paths);
+    let (resources, mut issues) = outrigger_resources::load(paths);
+    // The companion has aliases, which the parser takes for misspelt types.
+    issues.retain(|issue| {
+        issue.code != codes::UNKNOWN_TYPE.id || !issue.message.split(' ').any(companion::has_type)
+    });
     Loaded { resources, issues, defaults: false }
 }
 

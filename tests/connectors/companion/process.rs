@@ -113,3 +113,15 @@ fn a_custom_build_adds_types_and_a_broken_one_is_reported() -> Result<()> {
     fs::write(double.path(), "#!/bin/sh\nexit 3\n")?;
     ensure_refused(double.runtime().resource("c.yaml", &store("store", &[])), "exit status: 3")
 }
+
+#[test]
+fn settings_that_the_system_refuses_are_tried_again() -> Result<()> {
+    let double = Double::new()?;
+    double.folder.write("resources/c.yaml", &store("store", &[]))?;
+    let resources = double.folder.join("resources");
+    let node = double.runtime().flag("--resources-path", &resources.to_string_lossy()).ready()?;
+    double.folder.write("resources/c.yaml", &store("store", &[("place", "nowhere")]))?;
+    eventually("the reload is postponed", || node.log().find("OUTR-0039"));
+    assert!(saves(&node, "a"));
+    Ok(())
+}

@@ -55,6 +55,42 @@ fn the_embedded_store_keeps_standing_in() -> Result<()> {
 }
 
 #[test]
+fn embedded_data_is_left_behind_only_on_request() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let url = format!("amqp://{host}");
+    let data = double.folder.join("data");
+    let start = |of_store: &[(&str, &str)], of_bus: &[(&str, &str)]| {
+        let state = store("store", &[&[("host", &*host)], of_store].concat());
+        let bus = component("bus", "pubsub.rabbitmq", "v1", &[&[("host", &*url)], of_bus].concat());
+        let start = double.runtime().data(&data).flag("--components", "auto");
+        start.resource("a.yaml", &state).resource("b.yaml", &bus)
+    };
+    let mut old = earlier(start(&[], &[])).ready()?;
+    assert!(saves(&old, "a"));
+    assert_eq!(old.post("/v1.0/publish/bus/orders", &json!(1))?.status, 204);
+    old.stop()?;
+    let _server = TcpListener::bind(&*host)?;
+    let stays = [("embedded", "true")];
+    let moves = [("embedded", "false")];
+    ensure_refused(start(&[], &stays), "state copy embedded:store store")?;
+    ensure_refused(start(&stays, &[]), "handle the waiting events")?;
+    assert!(has(&start(&stays, &stays).ready()?, "a"));
+    assert!(!has(&start(&moves, &moves).ready()?, "a"));
+    Ok(())
+}
+
+#[test]
+fn a_new_node_does_not_fall_back_after_a_move() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let document = store("store", &[("host", &host), ("embedded", "false")]);
+    double.runtime().flag("--components", "auto").resource("c.yaml", &document).ready()?;
+    assert!(!double.starts().is_empty());
+    Ok(())
+}
+
+#[test]
 fn a_server_that_was_in_use_is_not_replaced_while_it_is_down() -> Result<()> {
     let double = Double::new()?;
     let server = TcpListener::bind(("127.0.0.1", ports::free()))?;

@@ -26,7 +26,7 @@ use outrigger_connectors::{
     pluggable::{Offer, companion},
 };
 use outrigger_resources::{
-    Component, ValueSource, spellings,
+    Component, spellings,
     type_catalog::{self, Block, HostPort, Provision},
 };
 pub(crate) use outrigger_server::factory::Backend;
@@ -251,8 +251,12 @@ fn decide_external(
 }
 
 fn asks_for_embedded(component: &Component) -> bool {
-    let value = component.entry(EMBEDDED).map(|entry| &entry.value);
-    matches!(value, Some(ValueSource::Literal(text)) if spellings::switch(text) == Ok(true))
+    embedded_entry(component) == Some(true)
+}
+
+/// The value of the entry [`EMBEDDED`], if it is written in the file.
+pub(super) fn embedded_entry(component: &Component) -> Option<bool> {
+    spellings::switch(component.literal(EMBEDDED)?).ok()
 }
 
 #[cfg(test)]

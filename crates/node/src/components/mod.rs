@@ -16,6 +16,7 @@ pub(crate) mod plugged;
 mod references;
 pub(crate) mod sandbox;
 pub(super) mod served_externally;
+mod stand_in;
 
 use crate::{
     Node, blocks::BLOCKS, policies::Policies, resources::Loaded, settings::app::AppSettings,
@@ -51,6 +52,8 @@ use std::{
 
 /// Timeout for probing an address. Loopback connects at once or not at all.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+
+const PROXY_VARIABLES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"];
 
 /// The reason for a component that is left out on purpose.
 pub(crate) const DENIED: &str = "the configuration denies that type";
@@ -239,7 +242,10 @@ impl Builder<'_> {
         let typed_record = (has_companion || backend::is_late_addition(kind))
             .then(|| format!("{name} {}", kind.to_ascii_lowercase()));
         let was_external = match &typed_record {
-            Some(record) => external.knows(record),
+            // A new node of a cluster has no record, but has the entry with which the others have moved.
+            Some(record) => {
+                external.knows(record) || backend::embedded_entry(component) == Some(false)
+            }
             // A part is never replaced by the embedded store, to which its whole would move real keys.
             None => external.knows(name) || self.assembly.parts.contains(name),
         };
@@ -256,6 +262,11 @@ impl Builder<'_> {
             Err(unserved) => return Ok(Some(unserved.explanation())),
         };
         if backend == Backend::External {
+            if typed_record.is_some()
+                && let Err(failure) = self.check_leaves_no_data(component, was_external).await
+            {
+                return self.go_without(component, failure).map(Some);
+            }
             external.remember(name);
         }
         self.assembly.notices.extend(notice);
@@ -358,6 +369,8 @@ impl Builder<'_> {
         }
         let probe = addresses.as_ref().and_then(|addresses| match self.ping.get() {
             Some(ping) => Some(Probe::new(Arc::clone(ping))),
+            // A direct connection says nothing about a service behind a proxy.
+            None if self.has_proxy() && addresses.iter().any(|it| !it.is_loopback()) => None,
             None => Probe::connecting(addresses.clone()),
         });
         // A test runtime does not even connect to external systems.
@@ -372,6 +385,11 @@ impl Builder<'_> {
             external: addresses.is_some(),
             addresses: addresses.unwrap_or_default(),
         });
+    }
+
+    fn has_proxy(&self) -> bool {
+        let mut values = PROXY_VARIABLES.iter().filter_map(|name| self.node.environment.get(name));
+        values.any(|value| !value.trim().is_empty())
     }
 
     fn resolve(&mut self, component: &Component) -> Result<BTreeMap<String, String>, Failure> {

@@ -1,7 +1,7 @@
 //! Connects components to the programs that serve them: a user's pluggable component, or else the companion.
 
 use super::{Builder, backend, sandbox, served_externally};
-use crate::{Node, blocks::BLOCKS};
+use crate::{Node, blocks::BLOCKS, reload::handover::POSTPONED};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::{
     has_connector,
@@ -145,10 +145,12 @@ impl Builder<'_> {
         if previous.is_some_and(|previous| Arc::ptr_eq(&previous.0, &link)) {
             return Ok(Some(link));
         }
+        let is_replacement = previous.is_some();
         let opened = link.open().await;
         let Err(why) = opened else { return Ok(Some(link)) };
         self.fetched.unopened.push(link);
         Err(match launch.find() {
+            Ok(_) if is_replacement => postponed(component).why(why),
             Ok(_) => unusable(component, &why),
             Err(missing) => no_companion(component, &missing),
         })
@@ -164,6 +166,14 @@ impl Builder<'_> {
         }
         settings
     }
+}
+
+/// The reload is tried again, since the server may get a new password after the file.
+fn postponed(component: &Component) -> Failure {
+    let what = format!("the component {} does not work with its new settings", component.head.name);
+    Failure::new(POSTPONED, Exit::Failed, what)
+        .at(&component.origin)
+        .help("correct them; if they are right, they apply as soon as that system accepts them")
 }
 
 fn no_companion(component: &Component, why: &CompanionError) -> Failure {
