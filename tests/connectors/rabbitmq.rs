@@ -7,6 +7,7 @@ use crate::{
 use anyhow::{Context, Result, ensure};
 use outrigger_events::{
     AnyBroker, NewMessage, PublishError, SubscribeOptions, SubscriptionHandle, Verdict,
+    dead_letter::REDRIVE_GROUP,
 };
 use outrigger_kernel::World;
 use outrigger_tests::{App, Reply, Start, components, eventually, servers::RabbitMq, wait::SOON};
@@ -198,9 +199,10 @@ async fn a_handler_that_outlasts_the_consumer_timeout_runs_once() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_subscriber_keeps_its_queue_until_another_one_reads() -> Result<()> {
+async fn a_paused_subscriber_declares_its_deleted_queue_again() -> Result<()> {
     let broker = broker(&[]);
-    let paused = subscribe(&broker, options("paused", &[]), &Recorder::acks(0)).await?;
+    let recorder = Recorder::acks(0);
+    let paused = subscribe(&broker, options("paused", &[]), &recorder).await?;
     paused.pause();
     // Longer than a paused subscription stays in its group at other brokers.
     world().sleep(Duration::from_secs(9)).await;
@@ -209,9 +211,59 @@ async fn a_paused_subscriber_keeps_its_queue_until_another_one_reads() -> Result
         get("bindings/%2F/e/paused/q/app-paused").ok()?.get(0).cloned()
     });
     publish(&broker, "paused", &["1", "2", "3"]).await?;
-    let recorder = Recorder::acks(0);
-    let _other = subscribe(&broker, options("paused", &[]), &recorder).await?;
+    paused.resume();
     recorder.received(3).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_temporary_queue_outlasts_instances_that_pause_and_reload_together() -> Result<()> {
+    let broker = broker(&[("consumerTimeout", "3s")]);
+    let recorder = Recorder::acks(0);
+    let one = subscribe(&broker, options("both", &[]), &recorder).await?;
+    let two = subscribe(&broker, options("both", &[]), &recorder).await?;
+    one.pause();
+    two.pause();
+    publish(&broker, "both", &["1", "2", "3"]).await?;
+    // Long enough for a subscription to leave, and for its consumer to stop lingering.
+    world().sleep(Duration::from_secs(25)).await;
+    tokio::join!(one.stop(SOON), two.stop(SOON));
+    world().sleep(Duration::from_secs(1)).await;
+    let _new = subscribe(&broker, options("both", &[]), &recorder).await?;
+    recorder.received(3).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_event_does_not_make_healthy_ones_run_twice() -> Result<()> {
+    let broker = broker(&[("consumerTimeout", "30s")]);
+    let recorder = Recorder::new(1_000, |delivery| {
+        if delivery.data == "bad" { Verdict::retry("no") } else { Verdict::Ack }
+    });
+    let parallel = || SubscribeOptions { max_in_flight: 16, ..options("mixed", &[]) };
+    let _one = subscribe(&broker, parallel(), &recorder).await?;
+    let _two = subscribe(&broker, parallel(), &recorder).await?;
+    publish(&broker, "mixed", &["bad"]).await?;
+    let sent = Vec::from_iter((0..150).map(|number| format!("{number:03}")));
+    for text in &sent {
+        publish(&broker, "mixed", &[text.as_str()]).await?;
+        world().sleep(Duration::from_millis(100)).await;
+    }
+    let mut seen = eventually("all events", || {
+        Some(recorder.texts()).filter(|seen| sent.iter().all(|text| seen.contains(text)))
+    });
+    seen.retain(|text| text != "bad");
+    seen.sort();
+    assert_eq!(seen, sent);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redrive_for_a_trigger_is_handled_by_any_instance() -> Result<()> {
+    let broker = broker(&[("consumerID", "{podName}")]);
+    let recorder = Recorder::acks(0);
+    let options = SubscribeOptions::new("again", "pod-b--app--ship");
+    let _handle = subscribe(&broker, options, &recorder).await?;
+    broker.publish("again", vec![with_entry("1", REDRIVE_GROUP, "app--ship")], due()).await?;
+    recorder.received(1).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

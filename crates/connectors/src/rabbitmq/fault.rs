@@ -30,7 +30,7 @@ pub(super) enum Fault {
     #[error("RabbitMQ has ended the consumer: its queue was deleted, or its node is down")]
     Cancelled,
     #[error(
-        "the channel is replaced before RabbitMQ's consumer_timeout, since messages keep waiting"
+        "the channel is replaced, since messages keep waiting"
     )]
     Overdue,
     #[error("RabbitMQ: {0}")]

@@ -8,7 +8,7 @@
 //!   of these is *replaced*. Its messages stay with the channel, and the new consumer has room for others.
 //!
 //! A queue that is deleted with its last consumer must not be without one while a reload replaces its reader. So the consumer of such a
-//! queue *lingers* after its reader, until another one has come.
+//! queue *lingers* after its reader, until this process has another reader. The server's count cannot tell: it includes those that linger.
 
 use super::{
     fault::Fault,
@@ -27,25 +27,35 @@ use lapin::{
     protocol::constants::REPLY_SUCCESS,
     types::{FieldTable, ShortString},
 };
-use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_kernel::{Deadline, within};
 use std::{
     convert::Infallible,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 use tokio::sync::{Notify, mpsc};
 
 /// How long a renewal may hold up the deliveries behind it.
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
-/// How long a count of the consumers is relied on.
-const COUNT_TTL: Duration = Duration::from_secs(2);
 /// How long a consumer lingers at most, and how long its successor waits for it to go.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
-/// How often both count the consumers meanwhile.
+/// How often both check meanwhile.
 const HANDOVER_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the queue is bound again.
 const REBIND_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The address of a server, and the name of a queue there.
+type QueueId = (String, ShortString);
+
+/// The readers of this process. A reloaded component shares nothing else with its predecessor.
+static READERS: Mutex<Vec<(QueueId, mpsc::WeakSender<Delivery>)>> = Mutex::new(Vec::new());
+
+fn live_readers() -> MutexGuard<'static, Vec<(QueueId, mpsc::WeakSender<Delivery>)>> {
+    let mut readers = READERS.lock().unwrap_or_else(PoisonError::into_inner);
+    readers.retain(|(_, reader)| reader.upgrade().is_some_and(|it| !it.is_closed()));
+    readers
+}
 
 /// What the task shares with its reader.
 pub(super) struct Intake {
@@ -58,10 +68,6 @@ pub(super) struct Intake {
     pub(super) renew_after: Option<i64>,
     /// Asks for the consumer to be replaced.
     pub(super) replace: Notify,
-    /// Asks for the consumers of the queue to be counted.
-    pub(super) recount: Notify,
-    /// Until when the queue is taken to have another consumer.
-    pub(super) shared_until: Mutex<Mono>,
     /// Why the task has ended.
     pub(super) failure: OnceLock<Fault>,
 }
@@ -85,12 +91,11 @@ impl Intake {
     ) {
         tokio::select! {
             () = reader.closed() => {}
-            () = self.count_on_request() => {}
             () = self.keep_bound() => {}
             Err(fault) = self.forward_all(&mut consumer, &reader) => drop(self.failure.set(fault)),
         }
         if self.lingers && reader.is_closed() {
-            self.wait_while(|consumers| consumers == 1, LINGER_MAX).await;
+            self.wait_while(|| std::future::ready(!self.has_successor()), LINGER_MAX).await;
             // Before the consumer is dropped, so that its messages are back in the queue when it no longer counts.
             self.close().await;
         }
@@ -121,7 +126,8 @@ impl Intake {
 
     /// Gives back what a new `consumer` has got while a lingering one still held earlier messages.
     pub(super) async fn restore_order(&self, consumer: &mut Consumer) -> Result<(), Fault> {
-        self.wait_while(|consumers| consumers > 1, HANDOVER_MAX).await;
+        let is_shared = || self.count_consumers().map(|count| matches!(count, Ok(2..))).boxed();
+        self.wait_while(is_shared, HANDOVER_MAX).await;
         let mut last = None;
         while let Some(delivery) = consumer.next().now_or_never() {
             last = Some(delivery.ok_or(Fault::Cancelled)??.delivery_tag);
@@ -134,32 +140,27 @@ impl Intake {
         Ok(())
     }
 
-    /// Waits while `holds` is true for the number of consumers, up to `limit`.
-    async fn wait_while(&self, holds: fn(u32) -> bool, limit: Duration) {
+    /// Waits while `holds` is true, up to `limit`.
+    async fn wait_while<F: Future<Output = bool>>(&self, holds: impl Fn() -> F, limit: Duration) {
         let world = &*self.publisher.server.context.world;
         let due = Deadline::after(world, limit);
-        while !due.expired(world.mono()) && Box::pin(self.count_consumers()).await.is_ok_and(holds)
-        {
+        while !due.expired(world.mono()) && holds().await {
             world.sleep(HANDOVER_INTERVAL).await;
         }
     }
 
-    /// Whether a recent count has found another consumer. Each call asks for a new count.
-    pub(super) fn has_other_consumers(&self) -> bool {
-        self.recount.notify_one();
-        let now = self.publisher.server.context.world.mono();
-        now < *self.shared_until.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queue_id(&self) -> QueueId {
+        (self.publisher.server.access.system(), self.queue.clone())
     }
 
-    async fn count_on_request(&self) {
-        loop {
-            self.recount.notified().await;
-            let until = match Box::pin(self.count_consumers()).await {
-                Ok(2..) => self.publisher.server.context.world.mono().plus(COUNT_TTL),
-                _ => Mono::default(),
-            };
-            *self.shared_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
-        }
+    /// Lets the lingering consumers of the queue go. `reader` must have its consumer already.
+    pub(super) fn register(&self, reader: &mpsc::Sender<Delivery>) {
+        live_readers().push((self.queue_id(), reader.downgrade()));
+    }
+
+    fn has_successor(&self) -> bool {
+        let own = self.queue_id();
+        live_readers().iter().any(|(queue, _)| *queue == own)
     }
 
     async fn count_consumers(&self) -> Result<u32, Fault> {

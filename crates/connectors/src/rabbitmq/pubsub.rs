@@ -169,12 +169,8 @@ impl RabbitBroker {
         let options = &*self.options;
         let is_tail = group.starts_with(TAIL_GROUP);
         let is_quorum = subscription.is_quorum.unwrap_or(options.is_quorum) && !is_tail;
-        // The queues of sagas and triggers outlast their instance, and so must their names.
         let is_permanent = is_quorum || *group != *self.own_group;
-        let group = match group.strip_prefix(&format!("{}--", self.own_group)) {
-            Some(stable) if options.has_group_by_instance => stable,
-            _ => group,
-        };
+        let group = self.group(group);
         Ok(Queue {
             name: subscription.queue_name.clone().map_or_else(|| queue_name(group, topic), Ok)?,
             durable: options.durable || is_quorum,
@@ -266,10 +262,11 @@ impl RabbitBroker {
         if queues.len() >= QUEUES_MAX {
             queues.pop_first();
         }
-        queues.insert((topic.to_owned(), group.to_owned()), queue.clone()).is_none()
+        queues.insert((topic.to_owned(), self.group(group).to_owned()), queue.clone()).is_none()
     }
 
     async fn delete_queue(&self, topic: &str, group: &str) -> Result<(), Fault> {
+        let group = self.group(group);
         let known = self.queues().remove(&(topic.to_owned(), group.to_owned()));
         let name = known.map_or_else(|| queue_name(group, topic), Ok)?;
         let channel = self.server().channel().await?;
@@ -325,6 +322,15 @@ impl ExternalBroker for RabbitBroker {
     ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
         let subscription = Subscription::read(options).map_err(|fault| fault.to_string())?;
         Ok(Some(Arc::new(Self { subscription: Arc::new(subscription), ..self.clone() })))
+    }
+
+    fn group<'a>(&'a self, group: &'a str) -> &'a str {
+        if !self.options.has_group_by_instance {
+            return group;
+        }
+        // Sagas and triggers read as `CONSUMER--APP--NAME`. Their queues and dead letters outlast the instance, whichever it was.
+        let app = format!("--{}--", self.server().context.app_id);
+        group.find(&app).and_then(|at| group.get(at..)?.strip_prefix("--")).unwrap_or(group)
     }
 
     fn takes_back(&self, _: Cause) -> bool {

@@ -34,6 +34,12 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A reader is replaced after this fraction of the consumer timeout, which also counts the time that a message was read ahead.
 const TIMEOUT_DIVISOR: u32 = 3;
+/// For which further fraction it waits for first attempts that are running.
+const DRAIN_DIVISOR: u32 = 6;
+/// The same for retries, which may overlap for ever. Refusing to begin one would reset its count of attempts.
+const RETRY_DRAIN_DIVISOR: u32 = 60;
+/// How long a reader whose app is down keeps messages, and the role of the single active consumer, from other instances.
+const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// How a queue is read.
 #[derive(Default)]
@@ -76,6 +82,7 @@ struct State {
 struct Unsettled {
     id: Arc<str>,
     has_failed: bool,
+    is_running: bool,
     read_at: Mono,
     /// How it is rejected; `None` if it is acknowledged.
     rejection: Option<BasicRejectOptions>,
@@ -98,16 +105,15 @@ impl QueueReader {
             lingers: terms.is_auto_deleted,
             renew_after: terms.renew_after,
             replace: Notify::new(),
-            recount: Notify::new(),
-            shared_until: Mutex::default(),
             failure: OnceLock::new(),
         });
         let mut consumer = intake.consume().await?;
+        // There is room for the deliveries of a consumer and of the one that it replaces.
+        let (sender, deliveries) = mpsc::channel(usize::from(terms.prefetch) * 2);
+        intake.register(&sender);
         if terms.is_auto_deleted && terms.is_ordered {
             intake.restore_order(&mut consumer).await?;
         }
-        // There is room for the deliveries of a consumer and of the one that it replaces.
-        let (sender, deliveries) = mpsc::channel(usize::from(terms.prefetch) * 2);
         let task = Arc::clone(&intake).run(consumer, sender);
         drop(server.context.world.spawn("RabbitMQ intake", Box::pin(task)));
         Ok(Self { intake, deliveries: deliveries.into(), terms, state: Mutex::default() })
@@ -130,13 +136,32 @@ impl QueueReader {
         self.intake.channel.status().connected()
     }
 
-    /// Whether messages have waited so long, for a retry or for the app, that the server's timeout comes near.
-    fn is_overdue(&self) -> bool {
+    /// For how long the reader should have been replaced, because messages keep waiting for a retry or for the app.
+    fn overdue_by(&self) -> Option<Duration> {
+        if !self.terms.is_auto_deleted {
+            return None;
+        }
         let state = self.state();
         let failed = state.unsettled.values().filter(|message| message.has_failed);
-        let oldest = failed.map(|message| message.read_at).chain(state.idle_since).min();
+        let oldest = failed.map(|message| message.read_at).min();
         let limit = self.intake.publisher.server.consumer_timeout / TIMEOUT_DIVISOR;
-        oldest.is_some_and(|since| self.world().mono().since(since) > limit)
+        let beyond = |since: Option<Mono>, limit| self.world().mono().since(since?).checked_sub(limit);
+        beyond(oldest, limit).max(beyond(state.idle_since, limit.min(IDLE_MAX)))
+    }
+
+    /// Whether a handler is still waited for. The end of the channel would give its message to another instance.
+    fn is_draining(&self, overdue_by: Duration) -> bool {
+        let timeout = self.intake.publisher.server.consumer_timeout;
+        self.state().unsettled.values().any(|message| {
+            let divisor = if message.has_failed { RETRY_DRAIN_DIVISOR } else { DRAIN_DIVISOR };
+            message.is_running && overdue_by < timeout / divisor
+        })
+    }
+
+    fn set_running(&self, receipt: Receipt, is_running: bool) {
+        if let Some(message) = self.state().unsettled.get_mut(&receipt.number) {
+            message.is_running = is_running;
+        }
     }
 
     fn rejection(&self, tag: u64) -> Option<BasicRejectOptions> {
@@ -160,8 +185,13 @@ impl QueueReader {
             message.id.clear();
             id = Arc::default();
         }
-        let unsettled =
-            Unsettled { id, has_failed: false, read_at: self.world().mono(), rejection: None };
+        let unsettled = Unsettled {
+            id,
+            has_failed: false,
+            is_running: false,
+            read_at: self.world().mono(),
+            rejection: None,
+        };
         state.unsettled.insert(message.receipt.number, unsettled);
         message
     }
@@ -178,6 +208,10 @@ impl Reader for QueueReader {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
             self.state().idle_since = None;
+            if self.overdue_by().is_some() && self.is_open() {
+                self.world().sleep(READ_WAIT).await;
+                return Ok(Vec::new());
+            }
             let mut deliveries = self.deliveries.lock().await;
             if deliveries.is_empty() {
                 self.make_room();
@@ -193,11 +227,13 @@ impl Reader for QueueReader {
         })
     }
 
-    fn begin(&self, _: Receipt) -> bool {
+    fn begin(&self, receipt: Receipt) -> bool {
+        self.set_running(receipt, true);
         self.is_open()
     }
 
     fn put_off(&self, receipt: Receipt) {
+        self.set_running(receipt, false);
         let mut state = self.state();
         if let Some(message) = state.unsettled.get_mut(&receipt.number)
             && !std::mem::replace(&mut message.has_failed, true)
@@ -250,7 +286,7 @@ impl Reader for QueueReader {
             if self.intake.failure.get().is_some() {
                 return Err(self.explain(Fault::Cancelled));
             }
-            if self.terms.is_auto_deleted && self.is_overdue() {
+            if self.overdue_by().is_some_and(|time| !self.is_draining(time)) {
                 return Err(self.explain(Fault::Overdue));
             }
             Ok(())
@@ -259,7 +295,8 @@ impl Reader for QueueReader {
 
     fn may_leave(&self) -> bool {
         self.state().idle_since.get_or_insert(self.world().mono());
-        !self.terms.is_auto_deleted || self.intake.has_other_consumers()
+        // Any other consumer may be about to leave too.
+        !self.terms.is_auto_deleted
     }
 
     fn give_back(&self, _: Vec<Receipt>) -> BoxFuture<'_, ()> {
