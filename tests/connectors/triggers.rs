@@ -79,6 +79,12 @@ fn a_saga_on_redis_is_renamed_and_rolled_back_with_each_order_started_once() -> 
             pending.starts_with('0').then_some(())
         });
     }
+    running.stop()?;
+    // A group of its own would get all stored orders again.
+    let undeclared = saga("other", "orders, when: 'true'", "");
+    let mut refused = runtime(&app, &broker, &undeclared).data(data.path()).launch()?;
+    assert!(!refused.wait(wait::SOON * 3)?.success());
+    assert!(refused.log().contains("cannot be renamed to other"), "{}", refused.log());
     Ok(())
 }
 

@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | work in an outbox or a write queue | must pass it on | a pod that had that queue has [handed it over](crate::reload::handover) |
 //! | the name of the actors' store | must give it to actors | an operator allows leftovers |
+//! | the first name of a saga | must not contradict it | the Sagas are corrected |
 //! | the name of a replaced default component | does not get that default | an operator allows leftovers |
 //!
 //! The records also hold for an app that seems stopped, since a silent pod may still run.
@@ -20,6 +21,7 @@ use crate::{
 use outrigger_actors::api::{forget_store, recorded_store};
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::Space;
+use outrigger_sagas::api::renamed_triggers::find_conflict;
 use outrigger_server::{Components, storage_name};
 use outrigger_state::api::{
     factory::actor_store::among,
@@ -95,6 +97,13 @@ impl<'a> Records<'a> {
         if let Err(objection) = check_actor_store(self.actor_store().await?.as_deref(), components)
         {
             return Ok(Verdict::Refused(objection));
+        }
+        if let Some(space) = &self.space
+            && let Some(conflict) =
+                self.ask(find_conflict(space, &self.storage_name, components)).await?
+        {
+            let reason = format!("{conflict} ({LEFT_BEHIND})");
+            return Ok(Verdict::Refused(Rejection { key: None, reason, cause: Cause::Objection }));
         }
         let mut unserved = self.unserved(components).await?;
         let released = self.history().await?.released;

@@ -1,9 +1,10 @@
 //! Refuses a start or a reload that renames a saga, if its trigger would skip or repeat events.
 
 use super::{FIRST_SEARCH, LEFT_BEHIND, runs_elsewhere};
-use crate::{Node, check::Strictness, reload::handover::POSTPONED};
+use crate::{Node, check::Strictness, components::backend::Backend, reload::handover::POSTPONED};
 use futures_util::future::try_join;
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_events::api::PubsubComponent;
 use outrigger_kernel::{Deadline, within};
 use outrigger_resources::saga::{Trigger, WorkflowResource};
 use outrigger_sagas::api::renamed_triggers::{self, Hazard, RenamedTrigger};
@@ -105,8 +106,10 @@ fn has_saga_beyond(one: &Components, other: &Components) -> bool {
 /// `None` if the store does not answer.
 async fn verdict(node: &Node, host: &Host, components: &Components) -> Option<Result<(), Failure>> {
     let world = &*host.world;
+    let Ok(space) = node.engines.space(Backend::Engine) else { return Some(Ok(())) };
+    let app = host.storage_name();
     let search = Box::pin(try_join(
-        renamed_triggers::find_conflict(host, components),
+        renamed_triggers::find_conflict(&space, &app, components),
         renamed_triggers::find(host, components),
     ));
     let (conflict, renames) =
@@ -115,7 +118,7 @@ async fn verdict(node: &Node, host: &Host, components: &Components) -> Option<Re
         return Some(Err(Failure::new(LEFT_BEHIND, Exit::Failed, conflict.to_string())));
     }
     for rename in &renames {
-        if let Err(refusal) = Box::pin(judge(node, host, rename)).await {
+        if let Err(refusal) = Box::pin(judge(node, host, components, rename)).await {
             return Some(Err(refusal));
         }
     }
@@ -133,11 +136,27 @@ async fn is_busy(node: &Node, host: &Host, name: &str) -> bool {
     !matches!(within(world, Deadline::after(world, FIRST_SEARCH), asking).await, Ok(Ok(true)))
 }
 
-/// Refuses what is known to go wrong. What is right on a quiet topic is refused only on request.
-async fn judge(node: &Node, host: &Host, rename: &RenamedTrigger) -> Result<(), Failure> {
+/// Whether the saga `name` reads an external broker. A new group there may begin at the oldest event, however quiet the topic is.
+fn reads_external_broker(components: &Components, name: &str) -> bool {
+    let brokers = components.of::<PubsubComponent>();
+    let documents = components.workflows.iter().filter(|it| it.head.name == name);
+    documents.flat_map(|it| &it.triggers).any(|(_, trigger)| {
+        let Trigger::Topic { topic, .. } = trigger else { return false };
+        brokers.get(&topic.pubsub).is_some_and(|it| it.broker.is_external())
+    })
+}
+
+/// Refuses what would go wrong. What may be right is refused only on request.
+async fn judge(
+    node: &Node,
+    host: &Host,
+    components: &Components,
+    rename: &RenamedTrigger,
+) -> Result<(), Failure> {
     let RenamedTrigger { former, name, hazard } = rename;
     if matches!(hazard, Hazard::Overlaps(_))
         && node.settings.strictness != Strictness::Strict
+        && !reads_external_broker(components, name)
         && !is_busy(node, host, former).await
     {
         tracing::warn!(

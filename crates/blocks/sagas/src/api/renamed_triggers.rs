@@ -40,7 +40,7 @@ pub enum Conflict {
     Shared(String, String),
     /// `renamed` leads from the first name to the second, which cannot inherit from it.
     #[error(
-        "{1} has other consumer groups than {0}, so it would skip or repeat events: rename {0} to a name that has never run, or take it out of `renamed`"
+        "{1} has other consumer groups than {0}, so it would skip or repeat events: rename {0} to a name that has never run; only if {1} is the name that runs now, take {0} out of `renamed`"
     )]
     Unhonoured(String, String),
 }
@@ -80,7 +80,10 @@ pub enum Hazard {
 /// If the store cannot be read.
 pub async fn find(host: &Host, components: &Components) -> Result<Vec<RenamedTrigger>, StoreFault> {
     let mut found = Vec::new();
-    let Some((space, names)) = preview(host, components).await? else { return Ok(found) };
+    let Some(Store(space)) = host.part().get() else { return Ok(found) };
+    let Some(names) = preview(space, &host.storage_name(), components).await? else {
+        return Ok(found);
+    };
     for document in components.workflows.iter().filter(|it| !it.triggers.is_empty()) {
         let Some(saga) = &document.saga else { continue };
         let name = &document.head.name;
@@ -120,15 +123,16 @@ pub async fn find(host: &Host, components: &Components) -> Result<Vec<RenamedTri
     Ok(found)
 }
 
-/// The first conflict among `components`, which are not in force yet.
+/// The first conflict among `components`, which are not in force yet. `app` is the app's name in the store.
 ///
 /// # Errors
 /// If the store cannot be read.
 pub async fn find_conflict(
-    host: &Host,
+    space: &Space,
+    app: &str,
     components: &Components,
 ) -> Result<Option<Conflict>, StoreFault> {
-    let Some((_, names)) = preview(host, components).await? else { return Ok(None) };
+    let Some(names) = preview(space, app, components).await? else { return Ok(None) };
     let documents = &components.workflows;
     Ok(documents.iter().find_map(|document| {
         let name = document.head.name.clone();
@@ -161,16 +165,16 @@ pub async fn is_quiet(host: &Host, name: &str) -> Result<bool, WorkflowError> {
     Ok(!has_more)
 }
 
-/// The store, and the names that it would have with `components`. `None` without triggers: such an app does not wait for the store.
-async fn preview<'a>(
-    host: &'a Host,
+/// The names that the store would have with `components`. `None` without triggers: such an app does not wait for the store.
+async fn preview(
+    space: &Space,
+    app: &str,
     components: &Components,
-) -> Result<Option<(&'a Space, Names)>, StoreFault> {
-    let Some(Store(space)) = host.part().get() else { return Ok(None) };
+) -> Result<Option<Names>, StoreFault> {
     if components.workflows.iter().all(|it| it.triggers.is_empty()) {
         return Ok(None);
     }
-    Ok(Some((space, Names::preview(space, &host.storage_name(), &components.workflows).await?)))
+    Names::preview(space, app, &components.workflows).await.map(Some)
 }
 
 /// The names that are gone from `components`, and that last had the steps of `saga`. None if `name` had them too.

@@ -67,9 +67,10 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let reader =
         Arc::new(Reader { host: Arc::clone(host), duty: duty.clone(), stop: stages.stop.clone() });
     let mut problem: Option<(String, Reported)> = None;
+    let mut wait = AppWait { since: stages.since, is_wanted: false };
     while !stages.stop.is_cancelled() {
         let subscribing =
-            subscribe(&reader, find(), topic, (&purpose, dead_letter_topic.clone()), stages.since);
+            subscribe(&reader, find(), topic, (&purpose, dead_letter_topic.clone()), &mut wait);
         let Some(subscribed) = stages.stop.run_until_cancelled(subscribing).await else { return };
         let (component, handle) = match subscribed {
             Ok(subscribed) => subscribed,
@@ -131,16 +132,25 @@ async fn until_app_subscribes(host: &Host, TopicName { pubsub, topic }: &TopicNa
     }
 }
 
+/// The wait for the app to say whether it subscribes to a [reserved](ReservedTopics) topic.
+struct AppWait {
+    since: Wall,
+    /// Whether it did when it last said so. The waiting events are then the app's too, however long it is down.
+    is_wanted: bool,
+}
+
 /// Waits until a [reserved](ReservedTopics) topic may be read.
 async fn await_app(
     host: &Host,
     pubsub: &str,
     topic: &str,
-    since: Wall,
+    wait: &mut AppWait,
 ) -> Result<(), GroupConflict> {
     while let Some(conflict) = ReservedTopics::against_runtime(host, pubsub, topic) {
-        let waited = host.world.wall().since(since);
+        let waited = host.world.wall().since(wait.since);
+        wait.is_wanted |= matches!(conflict, GroupConflict::With(_));
         match conflict {
+            _ if wait.is_wanted => return Err(conflict),
             GroupConflict::Undecided if waited < APP_STARTS_WITHIN => {
                 host.world.sleep(PAUSE).await;
             }
@@ -154,6 +164,7 @@ async fn await_app(
             _ => return Err(conflict),
         }
     }
+    wait.is_wanted = false;
     Ok(())
 }
 
@@ -162,7 +173,7 @@ async fn subscribe(
     component: Option<Arc<PubsubComponent>>,
     TopicName { pubsub, topic }: &TopicName,
     (purpose, dead_letter_topic): (&str, Option<String>),
-    since: Wall,
+    wait: &mut AppWait,
 ) -> Result<(Arc<PubsubComponent>, SubscriptionHandle), String> {
     let app = &*reader.host.app_id;
     let component =
@@ -172,7 +183,7 @@ async fn subscribe(
             "the scopes of the component do not allow the app to subscribe to it".to_owned()
         );
     }
-    await_app(&reader.host, pubsub, topic, since).await.map_err(|it| it.to_string())?;
+    await_app(&reader.host, pubsub, topic, wait).await.map_err(|it| it.to_string())?;
     let embedded = match &component.broker {
         AnyBroker::Embedded(broker) => Some(broker),
         AnyBroker::External(_) => None,
@@ -190,7 +201,10 @@ async fn subscribe(
         let is_same_trigger = |other: &str| is_group_of(other, &stable_name);
         let earlier = broker.earlier_group(topic, &component.app, &group, &is_same_trigger).await;
         group = earlier.map_err(|error| error.to_string())?.unwrap_or(group);
-        broker.register_at_end(topic, &group, since).await.map_err(|error| error.to_string())?;
+        broker
+            .register_at_end(topic, &group, wait.since)
+            .await
+            .map_err(|error| error.to_string())?;
     }
     component.check_dead_letter_topic(dead_letter_topic.as_deref())?;
     let mut options = SubscribeOptions::new(topic, group).skipping();
