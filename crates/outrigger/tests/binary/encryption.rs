@@ -119,7 +119,8 @@ fn many_values_are_encrypted_anew_while_the_app_changes_them() {
     }
 
     // The default components have a store of the same name.
-    for file in ["resources/statestore.yaml", "resources/keys.yaml"] {
+    // The keys go first: a reload in between would otherwise remove the store.
+    for file in ["resources/keys.yaml", "resources/statestore.yaml"] {
         std::fs::remove_file(sandbox.path().join(file)).unwrap();
     }
     running.until("would be replaced by the default one");
