@@ -120,7 +120,7 @@ pub trait ExternalBroker: Send + Sync + 'static {
         false
     }
 
-    /// Whether Dapr has metadata such as `messageID` for a property of this system's messages, which need not be unique. Only the
+    /// Whether there is metadata such as `messageID` for a property of this system's messages, which need not be unique. Only the
     /// exact spelling `messageId` then asks for deduplication.
     fn has_id_property(&self) -> bool {
         false

@@ -29,9 +29,7 @@ pub(super) enum Fault {
     Unconfirmed(String),
     #[error("RabbitMQ has ended the consumer: its queue was deleted, or its node is down")]
     Cancelled,
-    #[error(
-        "the channel is replaced, since messages keep waiting"
-    )]
+    #[error("the channel is replaced, since messages keep waiting")]
     Overdue,
     #[error("RabbitMQ: {0}")]
     Client(#[from] lapin::Error),

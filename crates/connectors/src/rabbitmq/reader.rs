@@ -145,7 +145,8 @@ impl QueueReader {
         let failed = state.unsettled.values().filter(|message| message.has_failed);
         let oldest = failed.map(|message| message.read_at).min();
         let limit = self.intake.publisher.server.consumer_timeout / TIMEOUT_DIVISOR;
-        let beyond = |since: Option<Mono>, limit| self.world().mono().since(since?).checked_sub(limit);
+        let beyond =
+            |since: Option<Mono>, limit| self.world().mono().since(since?).checked_sub(limit);
         beyond(oldest, limit).max(beyond(state.idle_since, limit.min(IDLE_MAX)))
     }
 
