@@ -1,14 +1,17 @@
 """What is particular to FastAPI."""
 
 from collections.abc import Iterator
+from io import BytesIO
 from typing import Annotated
 
 import pytest
-from fastapi import BackgroundTasks, Depends, FastAPI, HTTPException, Response
+from fastapi import BackgroundTasks, Depends, FastAPI, HTTPException, Response, UploadFile
 from fastapi.testclient import TestClient
 
-from outrigger import AsyncTransaction, Event, Rejected, Transaction
+from outrigger import AsyncTransaction, Event, Rejected, Transaction, serving
 from outrigger.fastapi import Outrigger
+from outrigger.fastapi._effects import Effects
+from outrigger.fastapi._once import EFFECTS_PARAMETER
 from outrigger.testing import Runtime
 
 pytestmark = pytest.mark.outrigger(stubs=["shop"])
@@ -44,6 +47,20 @@ def test_each_attempt_gets_the_original_body(app: FastAPI, outrigger: Outrigger)
 
     assert TestClient(app).post("/", json={"cents": 5}, headers=INBOX_ID).status_code == 200
     assert seen == [6, 6]
+
+
+def test_each_attempt_reads_the_whole_upload(outrigger: Outrigger) -> None:
+    @outrigger.once
+    def attach(upload: UploadFile, tx: Transaction) -> None:
+        if tx.get("invoice") is None:
+            outrigger.client.state.put("invoice", "a conflict")
+        tx.put("invoice", upload.file.read().decode())
+
+    # Called as FastAPI would, which needs a further package to parse a form.
+    effects = {EFFECTS_PARAMETER: Effects(BackgroundTasks(), Response())}
+    with serving(INBOX_ID):
+        attach(upload=UploadFile(BytesIO(b"1990 cents")), **effects)
+    assert outrigger.client.state.get("invoice") == "1990 cents"
 
 
 @pytest.mark.parametrize("path", ["/sync", "/async"])
