@@ -29,7 +29,7 @@ type QueryOptions struct {
 	Sort []Sort
 	// Prefix is what the keys begin with. It spares the runtime from examining other keys, such as receipts.
 	Prefix string
-	// PageSize is the number of entries in each request. The default is 100. With Sort, it doubles after each request.
+	// PageSize is the number of entries in each request. The default is 100.
 	PageSize int
 }
 
@@ -56,46 +56,15 @@ func List[T any](ctx context.Context, state *State, options ListOptions) iter.Se
 
 // Query is like [List] for the entries that match a filter. It uses no index, and is not a snapshot.
 func Query[T any](ctx context.Context, state *State, options QueryOptions) iter.Seq2[Entry[T], error] {
-	if len(options.Sort) > 0 {
-		return func(yield func(Entry[T], error) bool) {
-			entries[T](options.sortedPages(ctx, state))(yield)
-		}
-	}
 	return entries[T](func(token string) ([]wire.BulkStateItem, string, error) {
-		page, err := options.fetch(ctx, state, token)
+		page, err := bodyOf[wire.StateQueryResults](state.client.send(ctx, request{
+			route: wire.QueryStateAlpha1(state.store),
+			// With partial pages, an unsorted query works on a store of any size.
+			metadata: map[string]string{"prefix": options.Prefix, "partial": strconv.FormatBool(len(options.Sort) == 0)},
+			body:     options.body(token),
+		}))
 		return page.Results, page.Token, err
 	})
-}
-
-// sortedPages returns the pages of one iteration. The token of a sorted query is an offset, which skips
-// entries if earlier ones stop matching. So each request starts again with a larger page.
-func (o QueryOptions) sortedPages(ctx context.Context, state *State) func(string) ([]wire.BulkStateItem, string, error) {
-	o.PageSize = cmp.Or(o.PageSize, defaultPageSize)
-	seen := map[string]bool{}
-	return func(string) ([]wire.BulkStateItem, string, error) {
-		page, err := o.fetch(ctx, state, "")
-		var unseen []wire.BulkStateItem
-		for _, item := range page.Results {
-			if !seen[item.Key] {
-				seen[item.Key] = true
-				unseen = append(unseen, item)
-			}
-		}
-		if len(page.Results) < o.PageSize {
-			return unseen, "", err
-		}
-		o.PageSize *= 2
-		return unseen, page.Token, err
-	}
-}
-
-func (o QueryOptions) fetch(ctx context.Context, state *State, token string) (wire.StateQueryResults, error) {
-	return bodyOf[wire.StateQueryResults](state.client.send(ctx, request{
-		route: wire.QueryStateAlpha1(state.store),
-		// With partial pages, an unsorted query works on a store of any size.
-		metadata: map[string]string{"prefix": o.Prefix, "partial": strconv.FormatBool(len(o.Sort) == 0)},
-		body:     o.body(token),
-	}))
 }
 
 func (o QueryOptions) body(token string) map[string]any {

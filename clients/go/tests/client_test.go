@@ -54,19 +54,6 @@ func TestSortedQueryCanStopEarly(t *testing.T) {
 	equal(t, fmt.Sprint(keys), "[a3 a2]")
 }
 
-func TestSortedQuerySkipsNothingWhenItsResultsAreDeleted(t *testing.T) {
-	state := start(t).Client.State()
-	for n, key := range []string{"a", "b", "c", "d", "e"} {
-		is(t, state.Put(ctx, key, map[string]int{"n": n}), nil)
-	}
-	keys := ""
-	for entry, err := range outrigger.Query[any](ctx, state, outrigger.QueryOptions{Sort: []outrigger.Sort{{Field: "n"}}, PageSize: 2}) {
-		keys += must(entry, err).Key
-		is(t, state.Delete(ctx, "a"), nil)
-	}
-	equal(t, keys, "abcde")
-}
-
 func TestEveryWaitHasALimit(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(hang))
 	defer server.Close()

@@ -93,17 +93,6 @@ def test_etags_and_sorted_queries(runtime: Runtime) -> None:
     assert state.get("a1") is None
 
 
-def test_a_sorted_query_skips_nothing_when_its_results_are_deleted(runtime: Runtime) -> None:
-    state = runtime.client.state
-    for rank, key in enumerate("abcde"):
-        state.put(key, {"rank": rank})
-    keys = ""
-    for entry in state.query({"GTE": {"rank": 0}}, sort=["rank"], page_size=2):
-        keys += entry.key
-        state.delete("a")
-    assert keys == "abcde"
-
-
 def test_events_can_be_delayed(runtime: Runtime) -> None:
     hour = timedelta(hours=1)
     runtime.client.publish("mails", 1, partition_key="a&b", delay=hour)

@@ -109,29 +109,17 @@ export class State {
   /** All entries that match. A query is not a snapshot. */
   async *query<T = unknown>(query: Query = {}): AsyncGenerator<Entry<T>, void> {
     const { filter, sort, prefix, pageSize = DEFAULT_PAGE_SIZE } = query;
-    const seen = new Set<string>();
-    let limit = pageSize;
     let token: string | undefined;
-    for (;;) {
+    do {
       const reply = await this.store.transport.send(api.queryStateAlpha1(this.store.name), {
         query: asQuery({ prefix }),
-        body: { filter, sort, page: { limit, token } },
+        body: { filter, sort, page: { limit: pageSize, token } },
       });
       if (reply.status === NO_CONTENT) return;
       const page = parseJson(reply.text) as api.StateQueryResults;
-      const unseen = page.results.filter(({ key }) => !seen.has(key));
-      yield* visible<T>(unseen, prefix ?? "");
-      if (!page.token) return;
-      if (sort?.length) {
-        if (page.results.length < limit) return;
-        // This token is an offset, which skips entries if earlier ones stop matching.
-        // So start again with a larger page.
-        for (const { key } of unseen) seen.add(key);
-        limit *= 2;
-      } else {
-        token = page.token;
-      }
-    }
+      yield* visible<T>(page.results, prefix ?? "");
+      token = page.token;
+    } while (token);
   }
 
   async #save(item: api.SaveStateItem, { ttlSeconds }: Lifetime): Promise<void> {

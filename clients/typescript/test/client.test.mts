@@ -32,19 +32,6 @@ test(
 );
 
 test(
-  "a sorted query skips nothing when its results are deleted",
-  withRuntime(async ({ client }) => {
-    for (const key of "abcde") await client.state.put(key, { rank: key });
-    let keys = "";
-    for await (const { key } of client.state.query({ sort: [{ key: "rank" }], pageSize: 2 })) {
-      keys += key;
-      await client.state.delete("a");
-    }
-    assert.equal(keys, "abcde");
-  }),
-);
-
-test(
   "an attempt that a refusal overtakes is refused too",
   withRuntime(async ({ client }) => {
     const overtaken = client.once("order-1", async (tx) => {

@@ -115,7 +115,6 @@ class AsyncState:
             for path in sort
         ]
         paging: dict[str, object] = {"limit": page_size}
-        seen: set[str] = set()
         while True:
             response = await self._store.send(
                 _wire.query_state(self._store.name),
@@ -126,18 +125,10 @@ class AsyncState:
                 return
             page: _wire.StateQueryResults = response.json()
             for item in _visible(page["results"]):
-                if item["key"] not in seen:
-                    yield _entry(item, kind)
-            if not page.get("token") or (order and len(page["results"]) < page_size):
+                yield _entry(item, kind)
+            if not page.get("token"):
                 return
-            if order:
-                # This token is an offset, which skips entries if earlier ones stop matching.
-                # So start again with a larger page.
-                seen.update(item["key"] for item in page["results"])
-                page_size *= 2
-                paging["limit"] = page_size
-            else:
-                paging["token"] = page["token"]
+            paging["token"] = page["token"]
 
 
 def _visible(items: list[_wire.BulkStateItem]) -> Iterable[_wire.BulkStateItem]:
