@@ -159,11 +159,17 @@ impl HttpCache {
 }
 
 impl CacheState {
-    /// The scope of the cache key: target, write counter and key headers.
+    /// The scope of the cache key: target, write counter, the names of the credentials, and key headers.
     fn scope(&self, target: &Target, request: &Outgoing) -> String {
         let (mut scope, headers) = (target.scope(), &request.head.headers);
         scope.push('\n');
         scope.push_str(&self.writes(target, request).load(Ordering::Acquire).to_string());
+        // A stored response is bound only to the credentials that its request had, so it would fit a request with more.
+        let subject = headers.keys().filter(|name| **name == marks::SUBJECT);
+        for name in outrigger_resilience::credentials::names(headers).into_iter().chain(subject) {
+            scope.push(' ');
+            scope.push_str(name.as_str());
+        }
         let origin = ["x-forwarded-proto", "x-forwarded-host"].map(HeaderName::from_static);
         let origin = origin.iter().filter(|_| headers.contains_key(marks::GATEWAY));
         let marks = [marks::GATEWAY, marks::VERSION, marks::VARIANT];
@@ -562,7 +568,11 @@ impl CacheState {
             });
         }
         let of = ResponseHead { status: response.status(), headers: response.headers() };
-        let verdict = self.cache.may_keep(&head, &of, &times);
+        let verdict = if self.settings.cache.shared && is_personal(head.headers, of.headers) {
+            Err(Uncacheable::Private)
+        } else {
+            self.cache.may_keep(&head, &of, &times)
+        };
         let is_shareable = match verdict {
             Ok(()) => true,
             // A server error is shared: each waiter's own call would only fail again.
@@ -602,6 +612,15 @@ impl CacheState {
         }
         Ok(shared(Response::from_parts(parts, body)))
     }
+}
+
+/// Whether a response is for one authorized user. RFC 9111 would also share it for `must-revalidate`, but apps send that
+/// directive to restrict caching.
+fn is_personal(request: &HeaderMap, response: &HeaderMap) -> bool {
+    let is_authorized =
+        request.contains_key(header::AUTHORIZATION) || request.contains_key(marks::SUBJECT);
+    let directives = Directives::of(response);
+    is_authorized && !directives.public && directives.s_maxage.is_none()
 }
 
 /// Whether the response is a stream of server-sent events, which does not end.

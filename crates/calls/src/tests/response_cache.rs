@@ -189,11 +189,28 @@ async fn a_write_invalidates_the_entries_for_all_key_headers() {
 }
 
 #[tokio::test]
+async fn a_request_with_a_further_credential_gets_its_own_response() {
+    let stage = Stage::new(200, MINUTE, "").await;
+    let policy = with_state_of(settings());
+    let callers: [(Headers, &str); 3] = [
+        (&[], "anybody"),
+        (&[("x-api-key", "k")], "all tenants"),
+        (&[("x-api-key", "k"), ("x-tenant", "t")], "one tenant"),
+    ];
+    for (asks, text) in callers.repeat(2) {
+        stage.respond_with(200, MINUTE, text);
+        assert_eq!(stage.get(&policy, asks).await.1, text);
+    }
+    assert_eq!(stage.requests(), callers.len());
+}
+
+#[tokio::test]
 async fn a_private_response_is_not_shared() {
     let authorized: Headers = &[("authorization", "Bearer a")];
     for (says, asks) in [
         (MINUTE, authorized),
         (&[("cache-control", "private, max-age=60")] as Headers, &[] as Headers),
+        (&[("cache-control", "max-age=60, must-revalidate")], authorized),
         (&[("cache-control", "no-store")], &[]),
         (&[("cache-control", "max-age=60"), ("set-cookie", "a=b")], &[]),
         (&[], &[]),
