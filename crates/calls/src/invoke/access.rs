@@ -19,6 +19,8 @@
 //! Names are patterns over segments: `*` within a segment stands for any characters, as a whole segment for one segment
 //! (or, at the end, for none), and a final `**` for everything below. Names of HTTP operations are compared without
 //! regard to case.
+//!
+//! A rule that denies `/admin` also denies `/admin/users`. A rule for a path below `/admin` is an exception.
 
 use crate::CanonicalPath;
 use http::Method;
@@ -134,8 +136,8 @@ impl AccessList {
         // the stricter result applies.
         let readings = [Some(Cow::Borrowed(&*plain)), without_parameters(&plain)];
         let verdicts = readings.iter().flatten().map(|reading| {
-            let matching = policy.operations.iter().find(|rule| rule.matches(over, reading));
-            matching.map_or(otherwise, |rule| rule.action)
+            let rule = policy.deciding_rule(over, reading);
+            rule.map_or(otherwise, |rule| rule.action)
         });
         if verdicts.into_iter().any(|verdict| verdict == Action::Deny) {
             Action::Deny
@@ -145,7 +147,34 @@ impl AccessList {
     }
 }
 
+impl CallerPolicy {
+    /// The first rule that matches `path`, or denies a path above it without an exception.
+    fn deciding_rule(&self, over: Over<'_>, path: &str) -> Option<&Operation> {
+        let matching = self.operations.iter().find(|rule| rule.matches(over, path));
+        let mut earlier = self.operations.iter().take_while(|rule| Some(*rule) != matching);
+        let denial = earlier.find(|rule| {
+            rule.denies_ancestor(over, path) && matching.is_none_or(|it| it.depth() <= rule.depth())
+        });
+        denial.or(matching)
+    }
+}
+
 impl Operation {
+    /// The number of segments in its name.
+    fn depth(&self) -> usize {
+        self.name.trim_matches('/').split('/').count()
+    }
+
+    fn denies_ancestor(&self, over: Over<'_>, path: &str) -> bool {
+        // The root and a final `*` say nothing about deeper paths.
+        let last = self.name.trim_end_matches('/').rsplit('/').next();
+        if self.action == Action::Allow || matches!(last, Some("" | "*")) {
+            return false;
+        }
+        let end = path.match_indices('/').nth(self.depth());
+        end.is_some_and(|(end, _)| self.matches(over, &path[..end]))
+    }
+
     fn matches(&self, over: Over<'_>, path: &str) -> bool {
         match over {
             Over::Grpc => matches_path(&self.name, path),
@@ -287,6 +316,28 @@ mod tests {
         assert!(!http(&Method::GET, "/orders") && !http(&Method::HEAD, "/orders"));
         assert!(http(&Method::POST, "/orders"));
         assert!(http(&Method::HEAD, "/hidden"), "unless a rule before it says so");
+    }
+
+    #[test]
+    fn a_denial_covers_the_paths_below() {
+        for (admin, last) in [("/admin", "/other"), ("/admin/", "/**")] {
+            let operations = vec![
+                operation("/", &[], Action::Deny),
+                operation("/files/*", &[], Action::Deny),
+                operation(admin, &["GET"], Action::Deny),
+                operation("/admin/status", &[], Action::Allow),
+                operation(last, &[], Action::Allow),
+            ];
+            let policy = CallerPolicy { caller: caller("shop"), default: None, operations };
+            let list = AccessList::new(Some(Action::Allow), vec![policy]);
+            let http = |verb: &Method, path| allowed(&list, Some("shop"), Over::Http(verb), path);
+            for path in ["/admin", "/admin/users", "/Admin/users/7"] {
+                assert!(!http(&Method::GET, path) && http(&Method::POST, path), "{path}");
+            }
+            for path in ["/admin/status", "/admins/7", "/files/a/b"] {
+                assert!(http(&Method::GET, path), "{path}");
+            }
+        }
     }
 
     #[test]
