@@ -144,6 +144,9 @@ pub enum CallError {
         /// The error of the last attempt.
         source: Box<CallError>,
     },
+    /// The error of an attempt that sent nothing, in a call of which another attempt may have been received.
+    #[error(transparent)]
+    AlreadySent(Box<CallError>),
     /// The error of a call that several callers shared (single flight).
     #[error("{0}")]
     Shared(Arc<CallError>),
@@ -248,7 +251,7 @@ impl CallError {
             Self::Broken { nothing_sent: true, .. } => Kind::Unavailable,
             Self::Broken { nothing_sent: false, .. } => Kind::Internal,
             Self::Relayed { kind, .. } => *kind,
-            Self::Tried { source, .. } => source.kind(),
+            Self::Tried { source, .. } | Self::AlreadySent(source) => source.kind(),
             Self::Shared(error) => error.kind(),
         }
     }
@@ -262,6 +265,7 @@ impl CallError {
         };
         match self {
             Self::Tried { .. } => add(crate::RETRY, "no".to_owned()),
+            Self::AlreadySent(error) => return error.advice(),
             Self::Shared(error) => return error.advice(),
             Self::Relayed { advice, .. } => return advice.clone(),
             Self::Overloaded { .. } => add(http::header::RETRY_AFTER, "1".to_owned()),
@@ -278,14 +282,19 @@ impl CallError {
         advice
     }
 
-    /// The underlying error, without `Tried` and `Shared` wrappers.
+    /// The underlying error, without `Tried`, `AlreadySent` and `Shared` wrappers.
     #[must_use]
     pub fn root(&self) -> &Self {
         match self {
-            Self::Tried { source, .. } => source.root(),
+            Self::Tried { source, .. } | Self::AlreadySent(source) => source.root(),
             Self::Shared(error) => error.root(),
             own => own,
         }
+    }
+
+    /// The same error for a call of which another attempt may have been received.
+    pub(crate) fn already_sent(self) -> Self {
+        if self.nothing_sent() { Self::AlreadySent(Box::new(self)) } else { self }
     }
 
     /// Whether the caller exceeded a rate limit.
@@ -330,7 +339,9 @@ impl CallError {
     #[must_use]
     pub fn nothing_sent(&self) -> bool {
         match self {
-            Self::RequestBody(_) | Self::Timeout { waiting_for: Phase::Answer, .. } => false,
+            Self::RequestBody(_)
+            | Self::AlreadySent(_)
+            | Self::Timeout { waiting_for: Phase::Answer, .. } => false,
             Self::Broken { nothing_sent, .. } | Self::Relayed { nothing_sent, .. } => *nothing_sent,
             // An earlier attempt may have reached the callee.
             Self::Tried { attempts, source } => *attempts < 2 && source.nothing_sent(),

@@ -360,7 +360,7 @@ impl Invoker {
         kind: CallKind,
         failed: FailedCall<'_>,
     ) -> Result<Response<Body>, CallError> {
-        let FailedCall { result, deadline, key, retry } = failed;
+        let FailedCall { mut result, deadline, key, retry } = failed;
         let world = self.world();
         let last_response = match key {
             Some(key) => key.last_good(fallback, deadline, world).await,
@@ -384,13 +384,18 @@ impl Invoker {
                     return Ok(response.to_response("static"));
                 }
                 Some(Degraded::Alternate(name)) => {
-                    let retry = retry.as_ref();
-                    let retry =
-                        retry.and_then(|(call, body)| Some(copy_call(call, body.replay()?)));
-                    let Some(call) = retry else { continue };
-                    let response = self.call_alternate(call, name, deadline, kind).await;
+                    let copy = retry.as_ref();
+                    let copy = copy.and_then(|(call, body)| Some(copy_call(call, body.replay()?)));
+                    let Some(call) = copy else { continue };
+                    let is_write = !call.method.is_safe();
+                    let sent = self.call_alternate(call, name, deadline, kind).await;
+                    let Some(sent) = sent else { continue };
+                    if is_write && !sent.as_ref().is_err_and(CallError::nothing_sent) {
+                        // This target may have executed the call, which the first target's error must not deny.
+                        result = result.map_err(CallError::already_sent);
+                    }
                     // If the alternate fails too, go on to the next step.
-                    let response = response.filter(|response| !fallback.is_failure(kind, response));
+                    let response = sent.ok().filter(|it| !fallback.is_failure(kind, it));
                     let Some(mut response) = response else { continue };
                     let name = name.replace(['"', '\\'], "");
                     mark(&mut response, &format!("alternate; target=\"{name}\""));
@@ -401,14 +406,14 @@ impl Invoker {
         }
     }
 
-    /// Sends the call to the alternate target `name`.
+    /// Sends the call to the alternate target `name`; `None` if there is no such target.
     async fn call_alternate(
         &self,
         mut call: Invocation<'_>,
         name: &str,
         deadline: Deadline,
         kind: CallKind,
-    ) -> Option<Response<Body>> {
+    ) -> Option<Result<Response<Body>, CallError>> {
         let alternate = call.alternates?.find(name, &call.headers, deadline).await.ok()?;
         rewrite_timeout_headers(&mut call.headers, deadline, self.world().mono());
         let call = Invocation {
@@ -420,7 +425,7 @@ impl Invoker {
             alternates: None,
             ..call
         };
-        Box::pin(self.call_target(kind, call)).await.ok()
+        Some(Box::pin(self.call_target(kind, call)).await)
     }
 }
 

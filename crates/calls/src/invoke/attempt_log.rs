@@ -47,6 +47,11 @@ impl AttemptLog {
         }
     }
 
+    /// The error of the whole call, given that of its last attempt. It does not deny what an earlier attempt has sent.
+    pub(super) fn error_of_call(&self, last: CallError) -> CallError {
+        if self.sent.load(Relaxed) == 0 { last } else { last.already_sent() }
+    }
+
     pub(super) fn decide(&self, reason: &'static str) {
         self.decision.get_or_init(|| reason);
     }

@@ -159,11 +159,13 @@ impl Invoker {
             policy.overall_deadline(world, terms.timeouts).earliest(terms.context.deadline);
         let context = &CallContext { deadline, ..terms.context };
         let timeouts = attempt_timeouts(settings, terms.timeouts);
-        let terms =
-            &Terms { timeouts, reconnect: terms.reconnect_under(policy, replayable), ..terms };
+        let reconnect = terms.reconnect_under(policy, replayable);
+        let terms = &Terms { timeouts, reconnect, ..terms };
         let balancing = &policy.balancing(instances, &request.head.headers, world.mono());
         let bulkhead = state.bulkhead();
         let mut request = Some(request);
+        let own_log = AttemptLog::default();
+        let log = terms.log.unwrap_or(&own_log);
         let stack = Stack::new(world, settings, &state);
         let called = stack.call(
             *context,
@@ -175,9 +177,8 @@ impl Invoker {
                 let sent = copy.or_else(|| request.take());
                 let preferred = chosen.as_ref().map(Chosen::preferred);
                 async move {
-                    let Some(mut sent) = sent else {
-                        return Err(CallError::RequestBody("it was sent before".into()));
-                    };
+                    let mut sent =
+                        sent.ok_or_else(|| CallError::RequestBody("it was sent before".into()))?;
                     policy::write_context(&mut sent, target, &attempt, context, world);
                     let mut now = Arc::clone(instances);
                     if attempt.number > 1 {
@@ -187,8 +188,7 @@ impl Invoker {
                     }
                     let first = preferred.as_ref();
                     let has_no_key = context.idempotency != Idempotency::Key;
-                    let is_unsafe = sent.head.method == Method::POST && has_no_key;
-                    terms.log.inspect(|log| log.begin(is_unsafe));
+                    log.begin(sent.head.method == Method::POST && has_no_key);
                     let result = match policy.faults(&sent, world) {
                         None => self.attempt(&mut sent, terms, &now, first).await,
                         Some(plan) => {
@@ -196,7 +196,7 @@ impl Invoker {
                                 .await
                         }
                     };
-                    terms.log.inspect(|log| log.end(&result));
+                    log.end(&result);
                     if let Some((preferred, response)) = first.zip(result.as_ref().ok()) {
                         preferred.ended(&(terms.classify)(response));
                     }
@@ -213,7 +213,7 @@ impl Invoker {
         if let Some((counted, response)) = counted.zip(result.as_mut().ok()) {
             counted.write_headers(response);
         }
-        result
+        result.map_err(|error| log.error_of_call(error))
     }
 
     /// An attempt with injected faults.

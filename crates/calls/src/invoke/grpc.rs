@@ -100,7 +100,7 @@ pub fn code(error: &CallError) -> Code {
         | CallError::SwitchedOff { .. }
         | CallError::Broken { .. } => Code::Unavailable,
         CallError::Relayed { code, .. } => *code,
-        CallError::Tried { source, .. } => code(source),
+        CallError::Tried { source, .. } | CallError::AlreadySent(source) => code(source),
         CallError::Shared(error) => code(error),
     }
 }

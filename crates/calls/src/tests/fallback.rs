@@ -193,6 +193,36 @@ async fn an_alternate_target_is_called_only_when_that_is_safe() {
 }
 
 #[tokio::test]
+async fn a_write_that_fails_at_the_alternate_target_counts_as_sent() {
+    let stage = Stage::new(500, &[], "charged, and then failed").await;
+    let other = Other { target: stage.target.clone() };
+    let spare = Step::Alternate { target: "spare".to_owned(), time_min: Duration::ZERO };
+    let policy = with(vec![spare], true);
+    let absent = Target::absent("bank", "default");
+    let path = CanonicalPath::parse("/a").unwrap();
+    let call = stage.invoker.invoke(Invocation {
+        target: &absent,
+        caller: None,
+        method: Method::POST,
+        path: &path,
+        operation: None,
+        query: None,
+        headers: HeaderMap::new(),
+        edits: HeaderEdits::default(),
+        body: body::full("paid"),
+        policy: Some(&policy),
+        reconnect: None,
+        timeouts: within_long(&stage.world),
+        alternates: Some(&other),
+        log: None,
+        is_sent_once: false,
+    });
+    let error = soon(&stage.world, call).await.unwrap_err();
+    assert_eq!(stage.requests(), 1);
+    assert!(!error.nothing_sent() && error.root().nothing_sent(), "{error:?}");
+}
+
+#[tokio::test]
 async fn the_target_is_not_called_while_the_flag_is_on() {
     let stage = Stage::new(200, &[], "own").await;
     let on = Arc::new(AtomicBool::new(false));

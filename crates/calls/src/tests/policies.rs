@@ -177,6 +177,22 @@ async fn only_idempotent_calls_are_retried_and_the_last_failure_is_marked() {
 }
 
 #[tokio::test]
+async fn an_unsent_retry_does_not_hide_that_the_first_attempt_was_sent() {
+    let stage = Stage::new(&[(500, None)]).await;
+    let Target::App(instances) = &stage.target else { panic!("no app") };
+    let quota = Quota::new(1, Duration::from_secs(3_600));
+    let once = CallPolicy::new(Policy { rate: Some(quota), ..Policy::default() }, 1);
+    instances.channels()[0].set_inbound(Some(Arc::new(Inbound::new("app", once))));
+    let policy = CallPolicy::new(Policy { restraint: None, budget: None, ..restrained() }, 10);
+    for nothing_sent in [false, true] {
+        let error = stage.call(Method::POST, &[], Some(&policy)).await.unwrap_err();
+        assert!(matches!(error.root(), CallError::NotAdmitted { .. }), "{error:?}");
+        assert_eq!(error.nothing_sent(), nothing_sent);
+    }
+    assert_eq!(stage.requests(), 1);
+}
+
+#[tokio::test]
 async fn a_callee_can_forbid_retries() {
     let stage = Stage::new(&[(503, Some(("outrigger-retry", "no")))]).await;
     let policy = CallPolicy::new(restrained(), 10);

@@ -46,7 +46,7 @@ pub(crate) struct CallerIdentity {
     /// The identity that the callee's access list sees. Within one process it needs no authentication.
     caller: Caller,
     /// Id and namespace as header values, made once.
-    headers: [HeaderValue; 2],
+    pub(super) headers: [HeaderValue; 2],
     forwarding: Option<Forwarding>,
 }
 
@@ -181,6 +181,9 @@ impl Callee {
 
     /// The error that the caller sees: `NotFound` for an unknown app, whatever else failed.
     pub(crate) fn reported_error(&self, error: CallError) -> CallError {
+        if let CallError::AlreadySent(last) = error {
+            return CallError::AlreadySent(Box::new(self.reported_error(*last)));
+        }
         match &self.target {
             Target::App(instances) if self.is_absent => CallError::NotFound {
                 app: instances.app_id().to_owned(),
