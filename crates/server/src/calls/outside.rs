@@ -17,6 +17,17 @@ use outrigger_calls::{
 use outrigger_kernel::{BoxFuture, Deadline, Kind};
 use std::sync::Arc;
 
+/// Stands for [`outrigger_calls::marks::GATEWAY`] in a call of `OnInvoke`, which with that mark would be refused as a callback.
+/// Its value is the gateway's app id, so it does not count in a call to which an app has copied it.
+const VIA_GATEWAY: &str = "outrigger-via-gateway";
+
+/// Whether a gateway has made the call with these headers for a client.
+pub(crate) fn is_from_client(headers: &HeaderMap) -> bool {
+    let caller = headers.get(crate::names::CALLER_APP_ID);
+    headers.contains_key(outrigger_calls::marks::GATEWAY)
+        || caller.is_some() && caller == headers.get(VIA_GATEWAY)
+}
+
 /// A request from outside, as it goes to a backend.
 #[derive(Debug)]
 pub struct OutsideCall<'a> {
@@ -109,6 +120,8 @@ impl<'a> OutsideCall<'a> {
         let Self { backend, path, is_grpc, method, .. } = self;
         let callee = resolve_backend(host, backend, &self.headers).await;
         if !is_grpc && callee.as_ref().is_ok_and(|it| it.is_grpc_app()) {
+            let [app_id, _] = &host.caller.headers;
+            self.headers.insert(VIA_GATEWAY, app_id.clone());
             let deadline = self.timeouts.ends(&*host.world);
             let call =
                 HttpCall::new(host, trace, (&method, self.query.unwrap_or_default()), deadline);

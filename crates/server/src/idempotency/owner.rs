@@ -4,7 +4,10 @@
 //! would find no entry, and the app would do the work twice.
 
 use super::digest;
-use crate::middleware::{AddedToken, Claims};
+use crate::{
+    calls::outside::is_from_client,
+    middleware::{AddedToken, Claims},
+};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header, request::Parts};
@@ -55,7 +58,7 @@ pub(super) struct Owner {
 impl Owner {
     pub(super) fn of(head: &Parts, settings: &Idempotency) -> Self {
         let has = |name: &str| head.headers.get(name).is_some_and(|value| !value.is_empty());
-        let is_client = head.headers.contains_key(marks::GATEWAY);
+        let is_client = is_from_client(&head.headers);
         // An app that names its user vouches for that user. A client of the gateway can name anyone.
         let is_vouched_for = !is_client
             && !settings.scope_headers.is_empty()
@@ -231,6 +234,17 @@ mod tests {
         ));
         let named = ("x-customer", "7");
         assert!(!is_replayed(&[CLIENT, named, ("cookie", "sid=a")], &[CLIENT, named]));
+    }
+
+    #[test]
+    fn the_gateway_does_not_vouch_for_the_client_of_a_grpc_app() {
+        let via = ("outrigger-via-gateway", "edge");
+        let named = ("x-customer", "7");
+        for (caller, vouches) in [("edge", false), ("shop", true)] {
+            let caller = ("dapr-caller-app-id", caller);
+            let first = [via, caller, named, ("cookie", "sid=a")];
+            assert_eq!(is_replayed(&first, &[via, caller, named]), vouches);
+        }
     }
 
     #[test]
