@@ -33,6 +33,7 @@ struct Details {
     violations: Vec<(String, String)>,
     retry_after: Option<Duration>,
     refused: bool,
+    is_uncertain_conflict: bool,
     /// Whether the request has had an effect, if that is known not to follow from the statuses.
     effect: Option<Effect>,
     headers: Vec<(HeaderName, HeaderValue)>,
@@ -80,6 +81,7 @@ impl Fault {
             violations: Vec::new(),
             retry_after: None,
             refused: false,
+            is_uncertain_conflict: false,
             effect: None,
             headers: Vec::new(),
         }))
@@ -123,6 +125,21 @@ impl Fault {
     #[must_use]
     pub fn effect(&self) -> Option<Effect> {
         self.0.effect.or((self.0.grpc == Code::DeadlineExceeded).then_some(Effect::Unknown))
+    }
+
+    /// The error for a retry that may conflict with its own earlier attempt. After a 409, a client would make its change again.
+    pub(crate) fn into_uncertain_conflict(mut self) -> Self {
+        self.0.is_uncertain_conflict = true;
+        self.0
+            .message
+            .insert_str(0, "an earlier attempt may have succeeded, and its retry failed: ");
+        self.status(StatusCode::INTERNAL_SERVER_ERROR, Code::Internal).with_effect(Effect::Unknown)
+    }
+
+    /// Whether a retry has met a conflict that its own earlier attempt may have caused.
+    #[must_use]
+    pub fn is_uncertain_conflict(&self) -> bool {
+        self.0.is_uncertain_conflict
     }
 
     /// Sets the statuses that a store failure has in every block.

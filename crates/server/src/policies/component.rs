@@ -134,8 +134,13 @@ impl OpenAttempts {
     /// The fault of the whole change, given that of the policy or its last attempt.
     #[must_use]
     pub fn overall(&self, fault: Fault) -> Fault {
-        let is_open = self.0.load(Ordering::Relaxed) > 0;
-        if is_open { fault.with_effect(crate::errors::Effect::Unknown) } else { fault }
+        if self.0.load(Ordering::Relaxed) == 0 {
+            fault
+        } else if fault.http() == StatusCode::CONFLICT {
+            fault.into_uncertain_conflict()
+        } else {
+            fault.with_effect(crate::errors::Effect::Unknown)
+        }
     }
 }
 
@@ -152,8 +157,20 @@ pub fn given_up(fault: Fault, gave_up: &GaveUp) -> Fault {
 
 #[cfg(test)]
 mod tests {
-    use super::ComponentPolicy;
+    use super::{Code, ComponentPolicy, OpenAttempts, StatusCode};
     use outrigger_resilience::{BreakerSettings, Forced, Policy};
+
+    #[test]
+    fn a_conflict_after_an_attempt_that_timed_out_is_no_refusal() {
+        let conflict = crate::errors::malformed("").status(StatusCode::CONFLICT, Code::Aborted);
+        let attempts = OpenAttempts::default();
+        attempts.begin();
+        attempts.end(false);
+        assert_eq!(attempts.overall(conflict.clone()), conflict);
+        attempts.begin();
+        let fault = attempts.overall(conflict);
+        assert!(fault.is_uncertain_conflict() && !fault.is_refusal(), "{fault:?}");
+    }
 
     #[test]
     fn a_reload_keeps_a_forced_breaker_open() {

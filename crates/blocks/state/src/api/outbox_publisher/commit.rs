@@ -57,9 +57,14 @@ impl OutboxPublisher {
                 pending.committed();
                 return Ok(());
             };
-            let read = if fault.http() == StatusCode::CONFLICT && !keys.is_empty() {
+            let is_uncertain = fault.is_uncertain_conflict();
+            let is_conflict = is_uncertain || fault.http() == StatusCode::CONFLICT;
+            let read = if is_conflict && !keys.is_empty() {
                 pauses.wait(world).await;
                 let read = within(world, deadline, shared.read_pointers(&keys)).await;
+                if is_uncertain && !matches!(read, Ok(Ok(_))) {
+                    return Err(fault);
+                }
                 let read = read.map_err(|_| failed(&StoreFault::Contended))?;
                 read.map_err(|error| failed(&StoreFault::Unavailable(error.to_string())))?
             } else {

@@ -44,7 +44,7 @@ impl<L: Layer> Layer for SemanticLocks<L> {
             let is_marked = fault.code() == codes::STATE_PENDING.code
                 && !store.receipt.get().is_some_and(Receipt::is_taken);
             match again {
-                Some(again) if is_marked => commit = *again,
+                Some(again) if is_marked && !fault.is_uncertain_conflict() => commit = *again,
                 _ => return Err(fault),
             }
         }
