@@ -187,12 +187,13 @@ impl<'a> Policies<'a> {
 
     /// The policies for calls to the app `id`; without an id, for apps that no target names.
     pub fn app(&self, id: Option<&str>) -> Result<EffectivePolicy<'a>, Failure> {
-        let targets = || self.resources.iter().rev();
-        let target = id.and_then(|id| targets().find_map(|found| found.targets.apps.get(id)));
+        let mut targets =
+            self.resources.iter().rev().filter_map(|found| found.targets.apps.get(id?));
         // A target with only an inbound section does not affect outgoing calls.
         let is_called =
             |target: &&AppTarget| target.inbound.is_none() || !target.policies.names.is_empty();
-        let names = target.filter(is_called).map(|target| &target.policies);
+        let target = targets.find(is_called);
+        let names = target.map(|target| &target.policies);
         let cache = target.map_or(BREAKERS_DEFAULT, |target| target.circuit_breaker_cache_size);
         let effective = self.effective(names, PolicyTarget::App)?;
         Ok(EffectivePolicy { operations: cache, ..effective })
@@ -493,5 +494,24 @@ mod tests {
             assert_eq!(own.backoff, Backoff::Constant { delay: seconds(2) });
             assert_eq!(own.max_retries, expected);
         }
+    }
+
+    #[test]
+    fn inbound_limits_in_a_later_file_leave_the_policies_of_calls_in_force() {
+        let specs = [
+            "{policies: {timeouts: {short: 2s}}, targets: {apps: {pay: {timeout: short}}}}",
+            "{policies: {rateLimits: {few: {calls: 5}}}, targets: {apps: {pay: {inbound: {rateLimit: few}}}}}",
+        ];
+        let files = specs.map(|spec| {
+            let file = format!("apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nspec: {spec}\n");
+            outrigger_resources::parse(Path::new("r.yaml"), file.as_bytes()).0
+        });
+        let resources = files.iter().map(|found| match &found[0].body {
+            Body::Resiliency(resource) => &**resource,
+            other => panic!("{other:?}"),
+        });
+        let policies = Policies::new(resources.collect());
+        assert!(policies.app(Some("pay")).unwrap().policy.timeout.is_some());
+        assert!(policies.inbound("pay").unwrap().is_some());
     }
 }
