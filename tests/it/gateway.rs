@@ -3,6 +3,7 @@
 
 mod certificates;
 mod edge;
+mod guards;
 mod logins;
 
 use crate::commands::{run, stdout_of};
@@ -67,6 +68,18 @@ fn endpoint(name: &str, port: u16) -> String {
     format!(
         "---\n{{apiVersion: dapr.io/v1alpha1, kind: HTTPEndpoint, metadata: {{name: {name}}}, spec: {{baseUrl: 'http://127.0.0.1:{port}'}}}}\n"
     )
+}
+
+/// The policy that serves [`WORDS`] as JSON.
+const AS_JSON: &str = "{grpcJson: {proto: api/words.proto}}";
+const WORDS: &str = "syntax = 'proto3'; package test; import 'google/api/annotations.proto'; message Word { string text = 1; }
+    service Echo { rpc Say(Word) returns (Word) { option (google.api.http) = {get: '/words/{text}'}; } }";
+
+/// A gateway whose backend `shop` is `app` as an endpoint, and its port.
+fn in_front_of(app: &App, routes: &str) -> Result<(Node, u16)> {
+    let port = ports::free();
+    let start = Start::gateway(port, &(endpoint("shop", app.port) + routes));
+    Ok((start.resource("api/words.proto", WORDS).ready()?, port))
 }
 
 fn listeners(annotations: &Value, spec: &Value) -> String {
@@ -598,13 +611,11 @@ fn real_clients_reach_plain_services() -> Result<()> {
 fn run_real_clients(adapt: fn(String, u16, u16) -> String) -> Result<()> {
     let (data, [port, web, grpc]) = (Folder::new("data")?, [(); 3].map(|()| ports::free()));
     let program = tools::root().join("tests/apps/python/gateway_app.py");
-    let proto = "syntax = 'proto3'; package test; import 'google/api/annotations.proto'; message Word { string text = 1; }
-        service Echo { rpc Say(Word) returns (Word) { option (google.api.http) = {get: '/words/{text}'}; } }";
     let routes = [
         route("web", &[TO_SHOP]),
         route("grpc", &["matches: [{method: {service: test.Echo}}], backendRefs: [{name: echo}]"])
             .replace("HTTPRoute", "GRPCRoute"),
-        guarded("words", "{grpcJson: {proto: api/echo.proto}}").replace("name: shop", "name: echo"),
+        guarded("words", AS_JSON).replace("name: shop", "name: echo"),
         guarded(
             "mine",
             &format!(
@@ -613,7 +624,7 @@ fn run_real_clients(adapt: fn(String, u16, u16) -> String) -> Result<()> {
         ),
     ];
     let gateway = Start::gateway(port, &adapt(routes.concat(), web, grpc))
-        .resource("api/echo.proto", proto)
+        .resource("api/words.proto", WORDS)
         .data(data.path())
         .ready()?;
     let _echo = Start::sidecar("echo")

@@ -80,6 +80,19 @@ impl Transcoder {
         &self.files
     }
 
+    /// Whether the gRPC method `name`, such as `shop.Orders/Get` in any case, is bound to `path`, or with `is_prefix` to a path under
+    /// it. Without a `verb`, every HTTP method counts.
+    #[must_use]
+    pub fn serves(&self, name: &str, verb: Option<&str>, path: &str, is_prefix: bool) -> bool {
+        let path = path.trim_start_matches('/');
+        self.routes.iter().any(|it| {
+            route::grpc_path(&it.method).trim_start_matches('/').eq_ignore_ascii_case(name)
+                && it.verb.as_ref().zip(verb).is_none_or(|(own, verb)| own.as_str() == verb)
+                && (it.template.capture(path).is_some()
+                    || is_prefix && it.template.matches_under(path))
+        })
+    }
+
     /// The gRPC call for a request. Path and query are still percent-encoded, and the query has no `?`.
     pub fn call(
         &self,

@@ -55,6 +55,21 @@ impl Template {
         Ok(template)
     }
 
+    /// Whether a path with further segments after `prefix` can match. The prefix is without its first slash.
+    pub(crate) fn matches_under(&self, prefix: &str) -> bool {
+        let mut segments = self.segments.iter();
+        for part in prefix.split_terminator('/') {
+            let Some(segment) = segments.next() else { return false };
+            if segment == "**" {
+                return true;
+            }
+            if segment != "*" && !percent_decode_str(part).eq(percent_decode_str(segment)) {
+                return false;
+            }
+        }
+        segments.next().is_some()
+    }
+
     /// The text of each variable, if `path` matches. The path is without its first slash.
     pub(crate) fn capture(&self, path: &str) -> Option<Vec<String>> {
         let path = path.strip_suffix(&self.suffix)?;

@@ -100,6 +100,33 @@ fn tokens_of_tenants_in_cookies_and_with_many_groups_pass() -> Result<()> {
 }
 
 #[test]
+fn compositions_json_routes_and_websockets_do_without_large_claims() -> Result<()> {
+    let provider = App::start(provider)?;
+    let app = App::start(|request| match request.header("outrigger-claims-omitted") {
+        None => Reply::status(431),
+        Some(_) if request.header("upgrade").is_some() => Reply::status(418),
+        Some(_) => Reply::status(204).with("grpc-status", "6"),
+    })?;
+    let issuer = format!("http://127.0.0.1:{}/", provider.port);
+    let jwt = format!("{{jwt: {{issuer: '{issuer}', audience: shop}}}}");
+    let routes = [
+        guarded("page", &jwt).replace("{name: shop}", "{kind: Composition, name: page}"),
+        own("Composition", "page", "{path: /page, parts: {a: {app: shop, get: /a}}}"),
+        guarded_by("words", &[&jwt, AS_JSON]),
+        guarded("chat", &jwt),
+    ];
+    let (_gateway, port) = in_front_of(&app, &routes.concat())?;
+    let large = token(json!({"iss": issuer, "aud": "shop", "groups": vec![TENANT; 80]}));
+    let bearer = format!("Bearer {large}");
+    let login = ("authorization", bearer.as_str());
+    assert_eq!(http::send(port, "GET", "/page", &[login], b"")?.status, 200);
+    assert_eq!(http::send(port, "GET", "/words/a", &[login], b"")?.json()["code"], 6);
+    let upgrade = [login, ("connection", "upgrade"), ("upgrade", "websocket")];
+    assert_eq!(http::send(port, "GET", "/chat", &upgrade, b"")?.status, 418);
+    Ok(())
+}
+
+#[test]
 fn a_rule_has_one_login() -> Result<()> {
     let mut refused =
         Start::gateway(ports::free(), &guarded_by("a", &["{apiKey: {}}", "{apiKey: {header: b}}"]))

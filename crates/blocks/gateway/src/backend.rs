@@ -36,6 +36,13 @@ pub(crate) fn is_of_runtime(path: &CanonicalPath) -> bool {
     folded.is_some_and(|it| it.is_reserved() && it.as_str().starts_with(crate::api::RUNTIME_NAME))
 }
 
+/// A body that waits for its content, which a WebSocket has only after the upgrade.
+fn later_body() -> (oneshot::Sender<Body>, Body) {
+    let (sender, receiving) = oneshot::channel::<Body>();
+    let frames = stream::once(receiving).flat_map(|it| BodyStream::new(it.unwrap_or_default()));
+    (sender, body::streamed(StreamBody::new(frames)))
+}
+
 impl Forward<'_> {
     pub(crate) async fn answer(
         self,
@@ -53,13 +60,13 @@ impl Forward<'_> {
         {
             self.head.headers = known.headers;
         }
-        let transcoder = self.rule.policies.iter().find_map(|it| it.transcoder.as_ref());
+        let transcoder = self.rule.transcoder();
         if let Some(composition) = &backend.composition {
             return Box::pin(composition.answer(self, identity)).await;
         } else if let Some(transcoder) = transcoder
             && !self.x.is_grpc
         {
-            return Box::pin(self.transcode(transcoder, content)).await;
+            return Box::pin(self.transcode(transcoder, backend, content)).await;
         } else if let Some(upgrading) = upgrading {
             return Box::pin(self.upgrade(upgrading)).await;
         }
@@ -122,6 +129,35 @@ impl Forward<'_> {
         Ok(reply)
     }
 
+    /// Sends a call that the gateway has made up. If its head is refused, repeats it without large claims, and with `same_body`.
+    pub(crate) async fn send_or_shorten<'a>(
+        &'a self,
+        call: OutsideCall<'a>,
+        same_body: impl FnOnce() -> Body,
+    ) -> Result<Reply, Refusal> {
+        let target_bytes = call.path.as_str().len() + call.query.map_or(0, str::len);
+        let identity = self.x.visitor.identity();
+        let Some(shortened) =
+            identity.and_then(|it| Shortened::of(&call.headers, target_bytes, it))
+        else {
+            return self.send(call).await;
+        };
+        let mut again = OutsideCall {
+            method: call.method.clone(),
+            headers: shortened.headers,
+            body: body::empty(),
+            ..call
+        };
+        let reply = self.send(call).await?;
+        if !is_refusal_of_head(&again.method, &reply) {
+            return Ok(reply);
+        }
+        // It may hold the app's only place for a call.
+        drop(reply);
+        again.body = same_body();
+        self.send(again).await
+    }
+
     pub(crate) fn timeouts(&self, is_stream: bool) -> Timeouts {
         let (host, spec) = (self.x.host, &self.rule.spec);
         let mut timeouts = Timeouts::stream(host.settings.stream_idle_timeout);
@@ -177,8 +213,7 @@ impl Forward<'_> {
         let (protocol, mut headers) =
             (HeaderValue::from_static("websocket"), std::mem::take(&mut self.head.headers));
         headers.insert(marks::UPGRADE, protocol.clone());
-        let (received, receiving) = oneshot::channel::<Body>();
-        let frames = stream::once(receiving).flat_map(|it| BodyStream::new(it.unwrap_or_default()));
+        let (mut received, frames) = later_body();
         let wait = [self.rule.spec.backend_timeout, self.rule.spec.timeout]
             .into_iter()
             .flatten()
@@ -186,12 +221,13 @@ impl Forward<'_> {
         let world = &*self.x.host.world;
         let timeouts = Timeouts::stream(Duration::MAX)
             .answer_by(Deadline::after(world, wait.unwrap_or(RESPOND_WITHIN)));
-        let call = OutsideCall {
-            method: Method::GET,
-            timeouts,
-            ..self.call(headers, body::streamed(StreamBody::new(frames)))
+        let call = OutsideCall { method: Method::GET, timeouts, ..self.call(headers, frames) };
+        let same_body = || {
+            let (sender, frames) = later_body();
+            received = sender;
+            frames
         };
-        let mut reply = self.send(call).await?;
+        let mut reply = self.send_or_shorten(call, same_body).await?;
         if reply.headers().contains_key(marks::UPGRADE) {
             drop(world.spawn(
                 "websocket",

@@ -50,7 +50,7 @@ impl HeadLimit {
 }
 
 impl Shortened {
-    /// `None` if the request is small enough for every server, or has no large claim.
+    /// `None` if the request is small enough for every server, or has no large claim left.
     pub(crate) fn of(
         headers: &HeaderMap,
         target_bytes: usize,
@@ -59,7 +59,10 @@ impl Shortened {
         let lines =
             headers.iter().map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
         let full_bytes = target_bytes + lines.sum::<usize>();
-        if full_bytes <= HEAD_BYTES_SAFE || !headers.contains_key(marks::CLAIMS) {
+        if full_bytes <= HEAD_BYTES_SAFE
+            || !headers.contains_key(marks::CLAIMS)
+            || headers.contains_key(OMITTED)
+        {
             return None;
         }
         let claims = identity.claims.as_object()?.clone().into_iter();

@@ -172,7 +172,7 @@ async fn get(
         timeouts,
         ..whole
     };
-    let reply = Box::pin(forward.send(call)).await.map_err(|it| {
+    let reply = Box::pin(forward.send_or_shorten(call, body::empty)).await.map_err(|it| {
         if it.status == StatusCode::GATEWAY_TIMEOUT { failed(part, it.status) } else { bad() }
     })?;
     match reply.status() {

@@ -42,6 +42,10 @@ impl HeaderChanges {
         })
     }
 
+    pub(crate) fn removes(&self, name: &HeaderName) -> bool {
+        self.remove.contains(name)
+    }
+
     pub(crate) fn apply(&self, headers: &mut HeaderMap) {
         for name in self.remove.iter().chain(self.set.iter().map(|(name, _)| name)) {
             headers.remove(name);

@@ -1,6 +1,13 @@
 //! JSON to gRPC: sends the call that a [`Transcoder`] makes of a request, and returns its messages as JSON.
 
-use crate::{backend::Forward, matching::canonical, refusal::Refusal, upload};
+use crate::{
+    backend::Forward,
+    client::{CLIENT_CERTIFICATE, is_reserved, is_spelling_of},
+    matching::canonical,
+    refusal::Refusal,
+    rule::{Backend, Rule},
+    upload,
+};
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
@@ -52,22 +59,31 @@ fn is_protocol(name: &HeaderName) -> bool {
 
 /// The app's metadata, as headers for the client.
 fn prefixed(prefix: &str, metadata: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
-    let own = metadata.iter().filter(|(name, _)| {
-        !is_protocol(name) && !crate::client::is_reserved(name) && *name != header::DATE
-    });
+    let own = metadata
+        .iter()
+        .filter(|(name, _)| !is_protocol(name) && !is_reserved(name) && *name != header::DATE);
     own.filter_map(|(name, value)| {
         Some((HeaderName::try_from(format!("{prefix}{name}")).ok()?, value.clone()))
     })
     .collect()
 }
 
-fn metadata(mut headers: HeaderMap) -> Result<HeaderMap, Status> {
+/// Whether a client's header of this name is kept from the app, which may therefore trust it.
+fn is_withheld(name: &HeaderName, rule: &Rule, backend: &Backend) -> bool {
+    is_reserved(name)
+        || is_spelling_of(name, &CLIENT_CERTIFICATE)
+        || rule.policies.iter().any(|it| it.replaces_header(name))
+        || rule.request.removes(name)
+        || backend.request.removes(name)
+}
+
+fn metadata(mut headers: HeaderMap, rule: &Rule, backend: &Backend) -> Result<HeaderMap, Status> {
     let named = headers.iter().filter_map(|(name, value)| {
         Some((HeaderName::try_from(name.as_str().strip_prefix(METADATA)?).ok()?, value.clone()))
     });
     // A client must not reach in this way what it may not send.
     let named: Vec<_> = named
-        .filter(|(name, _)| !crate::client::is_reserved(name) && !headers.contains_key(name))
+        .filter(|(name, _)| !is_withheld(name, rule, backend) && !headers.contains_key(name))
         .collect();
     headers.extend(named);
     outrigger_calls::strip_hop_by_hop(&mut headers);
@@ -92,6 +108,7 @@ impl Forward<'_> {
     pub(crate) async fn transcode(
         self,
         transcoder: &Transcoder,
+        backend: &Backend,
         content: Body,
     ) -> Result<Reply, Refusal> {
         let content =
@@ -102,7 +119,7 @@ impl Forward<'_> {
             self.head.uri.query().unwrap_or_default(),
             &content,
         );
-        let headers = metadata(std::mem::take(&mut self.head.headers));
+        let headers = metadata(std::mem::take(&mut self.head.headers), self.rule, backend);
         let (call, headers) = match call.and_then(|call| Ok((call, headers?))) {
             Ok(both) => both,
             Err(status) => return Ok(json(status.http(), body::full(status.json()))),
@@ -117,7 +134,8 @@ impl Forward<'_> {
             timeouts,
             ..self.call(headers, message)
         };
-        let (head, body) = self.send(sent).await?.into_parts();
+        let same_body = || body::full(call.message.clone());
+        let (head, body) = self.send_or_shorten(sent, same_body).await?.into_parts();
         let mut shown = prefixed(METADATA, &head.headers);
         let (is_stream, mut messages) =
             (call.is_stream, Messages { call, body, ending: head.headers });

@@ -58,6 +58,8 @@ struct Audit<'a> {
     ways_to_backend: BTreeMap<&'a str, BTreeSet<(usize, &'a str)>>,
     /// The backends and path prefixes of the open rules, by [`placement`].
     open_prefixes: BTreeMap<String, BTreeSet<(&'a str, &'a str)>>,
+    /// The methods that open rules match on. `OPTIONS` is left out, since preflights carry no credentials.
+    open_methods: BTreeSet<&'a str>,
     /// For each backend, the prefixes that open rules replace on the way to it, and their replacements.
     rewrites: BTreeMap<&'a str, BTreeSet<(&'a str, &'a str)>>,
 }
@@ -147,6 +149,7 @@ impl<'a> Audit<'a> {
             places_of_rule: BTreeMap::new(),
             ways_to_backend: BTreeMap::new(),
             open_prefixes: BTreeMap::new(),
+            open_methods: BTreeSet::new(),
             rewrites: BTreeMap::new(),
         };
         for (index, site) in audit.sites.iter().enumerate() {
@@ -169,6 +172,11 @@ impl<'a> Audit<'a> {
 
     fn add_open_rule(&mut self, written: Written<'a>) {
         let rule = written.rule;
+        for method in rule.matches.iter().filter_map(|one| one.method) {
+            if method != http::Method::OPTIONS {
+                self.open_methods.insert(method);
+            }
+        }
         let replacement = rule.filters.path.as_ref().filter(|path| path.replaces_prefix);
         for one in rule.matches.iter().filter(|one| one.kind == PathMatch::Prefix) {
             let prefix = one.path.trim_end_matches('/');
@@ -272,7 +280,7 @@ impl<'a> Audit<'a> {
         for one in matches {
             for backend in backends(guarded.rule) {
                 let rewrites = self.rewrites.get(backend).into_iter().flatten().copied();
-                for probe in Probe::all(guarded, one, rewrites) {
+                for probe in Probe::all(guarded, one, rewrites, &self.open_methods) {
                     for place @ (site, host) in
                         self.ways_to_backend.get(backend).into_iter().flatten()
                     {
@@ -338,7 +346,11 @@ impl<'a> Audit<'a> {
             && of_other.iter().all(|it| own.contains(it) || admits_strangers(it));
         match whereabouts {
             Whereabouts::OtherGateway => None,
-            Whereabouts::Here | Whereabouts::Astray if is_plain => Some(Severity::Error),
+            Whereabouts::Here | Whereabouts::Astray if is_plain => {
+                Some(if probe.has_extra_method() { Severity::Warning } else { Severity::Error })
+            }
+            // A rule for just this method is likely to be intended, and even a warning would fail a strict start.
+            _ if probe.has_extra_method() => None,
             _ => Some(Severity::Warning),
         }
     }

@@ -5,6 +5,7 @@ use crate::{
     matching::canonical, policy::Policy, resolved::Resolved, session::Session,
 };
 use outrigger_resources::{gateway as spec, spellings::nearest};
+use outrigger_transcoding::Transcoder;
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Debug)]
@@ -141,6 +142,16 @@ impl Rule {
             spec: spec.clone(),
             resolved: Arc::clone(resolved),
         })
+    }
+
+    pub(crate) fn transcoder(&self) -> Option<&Transcoder> {
+        self.policies.iter().find_map(|it| it.transcoder.as_deref())
+    }
+
+    /// Whether `other` has a policy that keeps somebody out, and that this rule does not have.
+    pub(crate) fn lacks_guard_of(&self, other: &Self) -> bool {
+        let mut guards = other.policies.iter().filter(|it| it.is_restricted);
+        guards.any(|guard| !self.policies.iter().any(|own| Arc::ptr_eq(own, guard)))
     }
 
     /// The largest body of a request.

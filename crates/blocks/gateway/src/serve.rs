@@ -1,6 +1,7 @@
 //! The way of one request, from its head to the call that answers it.
 
 mod admission;
+mod json_guard;
 
 use crate::{
     api::{RUNTIME_PREFIX, codes},
@@ -103,21 +104,20 @@ pub(crate) fn choose<'a>(
         !asked.path.ends_with('/')
             && !asked.path.bytes().any(|it| it.is_ascii_uppercase() || b";%".contains(&it))
     };
-    if has_policies && !asked.is_grpc && !(is_plain() && site.folded_guards.0.is_empty()) {
+    // It is the rule that tells gRPC from HTTP here, since a client can claim any content type.
+    if has_policies && !entry.rule.is_grpc && !(is_plain() && site.folded_guards.0.is_empty()) {
         let path = &format!("/{}", FoldedPath::new(asked.path).as_str());
         let folded = Asked { path, ..*asked };
         let others =
             [&site.hosts, &site.folded_guards].map(|hosts| hosts.find(&folded, &mut Vec::new()));
         let other = others.into_iter().flatten().min_by_key(|other| other.precedence());
         let is_narrower = |other: &&Arc<Entry>| other.precedence() < entry.precedence();
-        let mut guards = other
-            .filter(is_narrower)
-            .into_iter()
-            .flat_map(|it| &it.rule.policies)
-            .filter(|it| it.is_restricted);
-        if guards.any(|guard| !entry.rule.policies.iter().any(|own| Arc::ptr_eq(own, guard))) {
+        if other.filter(is_narrower).is_some_and(|it| entry.rule.lacks_guard_of(&it.rule)) {
             return Err(malformed("the path is another spelling of one that has its own route"));
         }
+    }
+    if asked.is_grpc && json_guard::is_avoided(site, asked, entry) {
+        return Err(Refusal::no_route());
     }
     Ok(entry)
 }

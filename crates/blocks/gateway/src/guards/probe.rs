@@ -12,6 +12,8 @@ use std::collections::BTreeSet;
 
 /// What is appended to a prefix, to stand for any path below it.
 const ANY_PATH: &str = "/any-path";
+/// The methods that are tried even if no open rule names them.
+const USUAL_METHODS: [&str; 2] = ["GET", "POST"];
 
 pub(super) struct Probe<'a> {
     pub(super) guarded: Written<'a>,
@@ -75,6 +77,7 @@ impl<'a> Probe<'a> {
         guarded: Written<'a>,
         one: &'a Match,
         rewrites: impl Iterator<Item = (&'r str, &'r str)>,
+        open_methods: &BTreeSet<&str>,
     ) -> Vec<Self> {
         let sample = sample_path(one);
         let is_guess = sample.is_none();
@@ -84,13 +87,14 @@ impl<'a> Probe<'a> {
         paths.extend(
             rewrites.filter_map(|(from, to)| Some(format!("{from}{}", target.strip_prefix(to)?))),
         );
-        let methods = one
-            .method
-            .and_then(|method| method.parse().ok())
-            .map_or(vec![Method::GET, Method::POST], |it| vec![it]);
+        let methods: BTreeSet<&str> = match one.method {
+            Some(method) => BTreeSet::from([method]),
+            None if guarded.route.is_grpc => BTreeSet::from(USUAL_METHODS),
+            None => open_methods.iter().copied().chain(USUAL_METHODS).collect(),
+        };
         let mut probes = Vec::new();
         for path in paths {
-            for method in methods.iter().cloned() {
+            for method in methods.iter().filter_map(|it| it.parse::<Method>().ok()) {
                 probes.push(Self {
                     guarded,
                     one,
@@ -102,6 +106,11 @@ impl<'a> Probe<'a> {
             }
         }
         probes
+    }
+
+    /// Whether its method is tried only because an open rule names it.
+    pub(super) fn has_extra_method(&self) -> bool {
+        self.one.method.is_none() && !USUAL_METHODS.contains(&self.method.as_str())
     }
 
     /// Its path for a message, without the part that is made up.

@@ -56,6 +56,11 @@ impl ExternalAuth {
         })
     }
 
+    /// Whether only the service may set this header.
+    pub(super) fn replaces(&self, name: &HeaderName) -> bool {
+        self.passed.iter().any(|it| is_spelling_of(name, it))
+    }
+
     /// Breaks with the response for a client that is kept out.
     pub(super) async fn ask(
         &self,
@@ -113,8 +118,7 @@ impl ExternalAuth {
                 .iter()
                 .any(|it| name.as_str().starts_with(it));
             let is_credential = [header::AUTHORIZATION, header::COOKIE].contains(name);
-            is_of_resource
-                || !is_credential && self.passed.iter().any(|it| is_spelling_of(name, it))
+            is_of_resource || !is_credential && self.replaces(name)
         });
         // The service must judge the host that has chosen the route, whatever a proxy has passed on.
         let named = head.headers.get(header::HOST).and_then(|it| it.to_str().ok());

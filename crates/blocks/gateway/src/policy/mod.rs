@@ -226,6 +226,11 @@ impl Policy {
         }))
     }
 
+    /// Whether its external authorisation replaces a client's header of this name.
+    pub(crate) fn replaces_header(&self, name: &HeaderName) -> bool {
+        self.external_auth.as_ref().is_some_and(|it| it.replaces(name))
+    }
+
     pub(crate) fn has_login(&self) -> bool {
         self.jwt.is_some() || self.key_header.is_some() || self.external_auth.is_some()
     }

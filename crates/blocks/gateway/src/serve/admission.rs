@@ -2,15 +2,19 @@
 
 use super::Exchange;
 use crate::{
-    Gateway, api::codes, client::is_spelling_of, compression, refusal::Refusal, rule::Rule, tls,
+    Gateway,
+    api::codes,
+    client::{CLIENT_CERTIFICATE, is_spelling_of},
+    compression,
+    refusal::Refusal,
+    rule::Rule,
+    tls,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts};
+use http::{HeaderMap, HeaderValue, header, request::Parts};
 use outrigger_server::{Client, fresh_id, http::Reply};
 use std::{net::SocketAddr, ops::ControlFlow, sync::Arc};
 
-/// That of RFC 9440. By its name it is a credential, so stored responses are bound to it.
-const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("client-cert");
 /// The longest id of a request that is taken from a proxy.
 const REQUEST_ID_BYTES_MAX: usize = 200;
 

@@ -1,0 +1,51 @@
+//! Keeps native gRPC calls from the methods that a `grpcJson` rule guards by their JSON paths.
+
+use super::FoldedPath;
+use crate::{
+    filters,
+    matching::{Asked, Entry, canonical, patterns},
+    rule::Backend,
+    table::Site,
+};
+use outrigger_calls::CanonicalPath;
+use outrigger_resources::gateway::PathMatch;
+
+/// Whether a gRPC call through the HTTP rule of `entry` would reach a method that another rule guards.
+pub(super) fn is_avoided(site: &Site, asked: &Asked<'_>, entry: &Entry) -> bool {
+    let rule = &entry.rule;
+    if rule.is_grpc {
+        return false;
+    }
+    // Such a call is refused when it is forwarded.
+    let Some(path) = at_backend(entry, asked.path) else { return false };
+    let method = FoldedPath::new(path.as_str());
+    let is_own = |backend: &Backend| rule.backends.iter().any(|own| own.name == backend.name);
+    let is_open = rule.policies.iter().all(|it| !it.is_restricted);
+    let has_json_path = serves(entry, method.as_str());
+    // Of two rules for a JSON path, the narrower one decides. A rule for gRPC paths alone may have another kind of login.
+    let gives_way = |other: &Entry| {
+        if has_json_path { other.precedence() < entry.precedence() } else { is_open }
+    };
+    let hosts = patterns(asked.host).filter_map(|it| site.hosts.0.get(it));
+    hosts.flat_map(|it| &it.all).any(|other| {
+        other.rule.backends.iter().any(is_own)
+            && rule.lacks_guard_of(&other.rule)
+            && gives_way(other)
+            && serves(other, method.as_str())
+    })
+}
+
+fn at_backend(entry: &Entry, path: &str) -> Option<CanonicalPath> {
+    let new = entry.rule.spec.filters.path.as_ref();
+    filters::rewrite(canonical(path).ok()?, &entry.spec.path, new).ok()
+}
+
+/// Whether a JSON request that matches `entry` may become a call of `method`.
+fn serves(entry: &Entry, method: &str) -> bool {
+    let Some(transcoder) = entry.rule.transcoder() else { return false };
+    let spec = &entry.spec;
+    // A regular expression is taken to match every path.
+    let path = at_backend(entry, &spec.path).filter(|_| spec.kind != PathMatch::Regex);
+    let Some(path) = path else { return transcoder.serves(method, spec.method, "/", true) };
+    transcoder.serves(method, spec.method, path.as_str(), spec.kind == PathMatch::Prefix)
+}
