@@ -5,11 +5,12 @@ use crate::{
     pubsub::{self, message},
     state::{self, existing, set},
 };
+use outrigger_bindings::{BindingError, Output, Request};
 use outrigger_configuration::AnyStore;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_state::Set;
 use outrigger_tests::servers::Redis;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn times_of_zero_leave_no_event_pending() {
@@ -130,4 +131,50 @@ async fn a_group_is_read_where_none_can_be_created() {
         assert_eq!(broker.read("t", "g", "m").await.unwrap().next(1).await.unwrap().len(), 1);
         assert!(broker.read("t", "new", "m").await.is_err());
     }
+}
+
+fn binding(entries: &[(&str, &str)]) -> Arc<dyn Output> {
+    let opened = component("bindings.redis", entries, |settings, means| {
+        outrigger_connectors::bindings::open("bindings.redis", settings, means)
+    });
+    opened.unwrap().unwrap().output.unwrap()
+}
+
+fn request(operation: &str, metadata: [(&str, &str); 2]) -> Request {
+    let metadata = metadata.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    Request { operation: operation.to_owned(), metadata: metadata.into(), ..Request::default() }
+}
+
+#[tokio::test]
+async fn a_write_whose_reply_a_cluster_loses_is_not_sent_again() {
+    let servers = Redis::cluster().unwrap();
+    // This server has the slot of `b`. It runs the command, and closes the connection because the reply is too large.
+    let server = &servers[0];
+    server.cli(&["SETRANGE", "b", "1000000", "x"]).unwrap();
+    server.cli(&["CONFIG", "SET", "client-output-buffer-limit", "normal 100kb 0 0"]).unwrap();
+    let binding = binding(&[("redisHost", &server.address()), ("redisType", "cluster")]);
+    let take = request("get", [("key", "b"), ("delete", "true")]);
+    assert!(!binding.is_repeatable(&take));
+    let outcome = binding.invoke(take, due()).await;
+    assert!(matches!(outcome, Err(BindingError::Unknown(_))), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn an_increment_whose_expiry_fails_may_not_be_retried() {
+    let server = Redis::start(&[]).unwrap();
+    server.cli(&["ACL", "SETUSER", "default", "-expire"]).unwrap();
+    let binding = binding(&[("redisHost", &server.address()), ("readTimeout", "1m")]);
+    let increment = request("increment", [("key", "n"), ("ttlInSeconds", "60")]);
+    let outcome = binding.invoke(increment, due()).await;
+    assert!(matches!(outcome, Err(BindingError::Unknown(_))), "{outcome:?}");
+    assert_eq!(server.cli(&["GET", "n"]).unwrap(), "1");
+}
+
+#[tokio::test]
+async fn a_negative_write_timeout_is_no_limit() {
+    let server = Redis::start(&[]).unwrap();
+    let entries = [("redisHost", &*server.address()), ("writeTimeout", "-1")];
+    let store = state::open("state.redis", &entries);
+    server.cli(&["CLIENT", "PAUSE", "300", "WRITE"]).unwrap();
+    set(&store, Set::new("slow", "1")).await.unwrap();
 }

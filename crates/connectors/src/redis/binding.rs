@@ -39,8 +39,7 @@ impl RedisBinding {
                 self.client.write::<()>(&set).await?;
             }
             "get" => {
-                let delete = request.entry("delete").is_some_and(|delete| delete == "true");
-                let found: Option<Vec<u8>> = if delete {
+                let found: Option<Vec<u8>> = if takes_value(request) {
                     self.client.write(cmd("GETDEL").arg(key)).await?
                 } else {
                     self.client.read(cmd("GET").arg(key)).await?
@@ -51,7 +50,9 @@ impl RedisBinding {
             "increment" => {
                 self.client.write::<()>(cmd("INCR").arg(key)).await?;
                 if let Some(ttl) = ttl {
-                    self.client.write::<()>(cmd("EXPIRE").arg(key).arg(ttl)).await?;
+                    let expiry = self.client.write::<()>(cmd("EXPIRE").arg(key).arg(ttl)).await;
+                    // The key has been incremented, so the request must not be retried.
+                    expiry.map_err(RedisFault::after_write)?;
                 }
             }
             other => {
@@ -65,13 +66,18 @@ impl RedisBinding {
     }
 }
 
+/// Whether `request` deletes the value that it reads.
+fn takes_value(request: &Request) -> bool {
+    request.operation == "get" && request.entry("delete") == Some("true")
+}
+
 impl Output for RedisBinding {
     fn operations(&self) -> Vec<&'static str> {
         vec!["create", "get", "delete", "increment"]
     }
 
     fn is_repeatable(&self, request: &Request) -> bool {
-        request.operation != "increment"
+        request.operation != "increment" && !takes_value(request)
     }
 
     fn invoke(

@@ -77,7 +77,7 @@ impl RedisFault {
             && !error.is_connection_refusal()
             && !error.is_timeout();
         if was_closed && target.tls.is_none() {
-            fault.message.push_str("; does it want TLS (enableTLS)?");
+            fault.message.push_str("; does it want TLS (enableTLS), or is it in protected mode?");
         }
         fault
     }
@@ -197,7 +197,8 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
         _ if error.is_timeout() && target.tls.is_some() => {
             "did not answer in time: is that its TLS port?"
         }
-        _ if error.is_timeout() => "did not answer in time",
+        // The timeout of a write to a cluster keeps only its text.
+        _ if error.is_timeout() || text == "timed out" => "did not answer in time",
         _ if error.kind() == ErrorKind::MasterNameNotFoundBySentinel => {
             "knows no primary of that name that answers: check sentinelMasterName"
         }

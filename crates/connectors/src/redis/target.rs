@@ -105,7 +105,7 @@ impl RedisTarget {
             ) {
                 (None, None) => Some(RESPONSE_TIMEOUT),
                 // Reads and writes share a connection, so the longer timeout applies.
-                (read, write) => read.or(Some(Some(Duration::ZERO))).flatten().max(write.flatten()),
+                (read, write) => read.flatten().max(write.flatten()),
             },
             retries: match settings.integer("redisMaxRetries", -1..=100)? {
                 Some(-1) => 0,
