@@ -148,3 +148,23 @@ async fn floats_that_json_lacks_are_text() {
     let rows = query(&open(&url, ""), sql, "").await;
     assert_eq!(rows, json!([["Infinity", "NaN", ["-Infinity", 0.1, null]]]));
 }
+
+#[tokio::test]
+async fn behind_a_pooler_the_session_is_reset_unless_the_mode_is_exec() {
+    let server = Postgres::shared().unwrap();
+    let (database, _) = server.database().unwrap();
+    let url = |port: u16| format!("postgres://postgres@127.0.0.1:{port}/{database}");
+
+    let (_of_sessions, port) = server.pgbouncer_in("session").unwrap();
+    let binding = open(&url(port), "");
+    invoke(&binding, "exec", "SET search_path = other", "").await.unwrap();
+    assert_ne!(query(&binding, "SHOW search_path", "").await, json!([["other"]]));
+
+    let (_of_transactions, port) = server.pgbouncer().unwrap();
+    let migration = open(&url(port), "exec");
+    let is_locked =
+        "SELECT count(*) > 0 FROM pg_locks WHERE locktype = 'advisory' AND objid = 4711";
+    invoke(&migration, "exec", "SELECT pg_try_advisory_lock(4711)", "").await.unwrap();
+    invoke(&open(&url(port), "exec"), "exec", "SELECT 1", "").await.unwrap();
+    assert_eq!(server.sql(&database, is_locked).unwrap(), "t");
+}

@@ -122,6 +122,7 @@ impl ExternalStore for Configuration {
                 Some(channel) => Box::new(TableListener {
                     notifications: self.client.listen(channel).await?,
                     client: self.client.clone(),
+                    recheck: Recheck::default(),
                 }),
                 None => Box::new(TablePoller(Arc::clone(&self.client.context().world))),
             };
@@ -138,6 +139,19 @@ impl ExternalStore for Configuration {
 struct TableListener {
     notifications: Notifications,
     client: PostgresClient,
+    recheck: Recheck,
+}
+
+/// When all keys are read again. A notification does not put that off, since it has only its own key read.
+#[derive(Default)]
+struct Recheck(Option<Deadline>);
+
+impl Recheck {
+    /// Waits for `next`; `None` if the recheck is due first.
+    async fn wait<T>(&mut self, world: &dyn World, next: impl Future<Output = T>) -> Option<T> {
+        let due = *self.0.get_or_insert_with(|| Deadline::after(world, RECHECK_INTERVAL));
+        within(world, due, next).await.inspect_err(|_| self.0 = None).ok()
+    }
 }
 
 /// The trigger's payload: the row that was written.
@@ -156,8 +170,7 @@ impl ExternalWatch for TableListener {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async move {
             let world = &*self.client.context().world;
-            let due = Deadline::after(world, RECHECK_INTERVAL);
-            let Ok(next) = within(world, due, self.notifications.next()).await else {
+            let Some(next) = self.recheck.wait(world, self.notifications.next()).await else {
                 return Ok(Vec::new());
             };
             let notification = next.ok_or_else(|| self.client.lost())?;
@@ -199,4 +212,15 @@ fn versions_are_ordered_by_their_numbers() {
         "20261229100100123456",
     ];
     assert!(rising.is_sorted_by(|low, high| rank(low) < rank(high)));
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn notifications_do_not_put_the_recheck_off() {
+    let world = outrigger_sim::SimWorld::new(1);
+    let mut recheck = Recheck::default();
+    for is_due in [false, true, false, true] {
+        let notification = world.sleep(RECHECK_INTERVAL * 2 / 3);
+        assert_eq!(recheck.wait(&*world, notification).await.is_none(), is_due);
+    }
 }
