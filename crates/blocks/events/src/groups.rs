@@ -1,7 +1,7 @@
 //! Consumer groups that do not begin at the earliest message, that replace another, or that end with their runtime.
 
 use crate::{
-    Broker, StoreError,
+    Broker, StoreError, TAIL_GROUP,
     broker::Shared,
     member::is_answered,
     publish, stats, survey,
@@ -138,7 +138,8 @@ impl Broker {
     ) -> Result<Option<Cursor>, StoreError> {
         let snapshot = self.space().snapshot(Level::AtLeast(revision)).await?;
         let groups = Scan::new(&*snapshot, &GROUPS, keys.groups.clone()).rows().await?;
-        let was_read = groups.iter().any(|row| Wall(row.value.registered_at_ms) < since);
+        let mut readers = groups.iter().filter(|row| !row.key.2.starts_with(TAIL_GROUP));
+        let was_read = readers.any(|row| Wall(row.value.registered_at_ms) < since);
         if !was_read && snapshot.get(&keys.kept).await?.is_none() {
             return Ok(None);
         }

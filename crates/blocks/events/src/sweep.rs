@@ -10,6 +10,7 @@
 //! messages, or their deletion was committed before it registered.
 
 use crate::{
+    TAIL_GROUP,
     broker::Shared,
     compaction,
     dead_letter::Notes,
@@ -136,6 +137,7 @@ async fn delete_batches(
     let kept = Retained {
         dead_letters: dead_letters.map(|it| (it.group.clone(), before(it.time_ms))).collect(),
         has_copies: shared.settings.copies_of.is_some(),
+        awaits_subscribers: shared.settings.keeps_without_subscribers,
         without_groups: before(millis(shared.settings.retention)),
         handled: retentions.iter().filter(|one| one.time_ms > 0).map(limits).collect(),
         newest: retentions.iter().any(|one| one.compacts(topic)),
@@ -152,6 +154,8 @@ async fn delete_batches(
 
 /// Retention of messages that no group needs.
 struct Retained {
+    /// Whether messages are stored for a group that has yet to subscribe.
+    awaits_subscribers: bool,
     /// A topic without groups keeps messages published after this time.
     without_groups: Wall,
     /// It keeps the dead letters of these groups from after these times, and all of other groups.
@@ -244,11 +248,16 @@ async fn next(
     let Some(done) = done(snapshot, names, groups).await? else { return Ok((Vec::new(), false)) };
     if trim.newest > 0 && !kept.newest {
         compaction::end(snapshot, keys, names, done, trim).await
-    } else if groups.is_empty() {
-        without_groups(snapshot, keys, names, kept, trim).await
+    } else if groups.is_empty() || kept.awaits_subscribers && groups.iter().all(is_tail) {
+        // A tail only looks. What it has seen still waits for a subscriber, or for a redrive.
+        without_groups(snapshot, keys, names, kept, done, trim).await
     } else {
         handled(snapshot, keys, names, kept, done, trim).await
     }
+}
+
+fn is_tail(group: &Entry) -> bool {
+    GROUPS.decode_key(&group.key).is_ok_and(|(.., name)| name.starts_with(TAIL_GROUP))
 }
 
 /// The lowest floor of all `groups`; `None` if a group has no cursor.
@@ -267,15 +276,20 @@ async fn done(
     Ok(Some(done))
 }
 
-/// The next batch of a topic without groups: messages older than the retention time.
+/// The next batch of a topic without groups: messages older than the retention time. Its tails have read up to `done`.
 async fn without_groups(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
     kept: &Retained,
+    done: Stamp,
     trim: &mut Trim,
 ) -> Result<(Vec<Write>, bool), StoreError> {
-    let range = keys.between(trim.floor.into(), None);
+    let floor = Stamp::from(trim.floor);
+    if done <= floor {
+        return Ok((Vec::new(), false));
+    }
+    let range = keys.through(floor, done);
     let is_kept = |entry: &Entry| kept.keeps_unread(&entry.value.bytes);
     // Usually there is nothing to delete, and only this one row is read.
     let first = snapshot.scan(&range, 1, Direction::Forward).await?;

@@ -10,7 +10,8 @@ use super::{
     readers::Readers,
 };
 use crate::{
-    AnyBroker, Broker, GroupError, Place, StoreError, api::codes, survey, tables::Attempts,
+    AnyBroker, Broker, GroupError, Place, StoreError, TAIL_GROUP, api::codes, survey,
+    tables::Attempts,
 };
 use outrigger_kernel::World;
 use outrigger_keyspace::{Level, StoreFault};
@@ -273,7 +274,8 @@ async fn delete_group(
         );
         return Err(Fault::new(&codes::GROUP_IN_USE, why));
     }
-    let is_last = groups.iter().filter(|one| one.topic == topic).count() == 1;
+    let lasting = groups.iter().filter(|one| !one.group.starts_with(TAIL_GROUP));
+    let is_last = lasting.filter(|one| one.topic == topic).count() == 1;
     // The backlog of a last group stays in the topic, but not its spilled part. Redriven messages have failed before.
     let is_only_here = |it: &Attempts| {
         if it.is_spilled() { is_last } else { it.failed == 0 && it.first_failed_ms > 0 }

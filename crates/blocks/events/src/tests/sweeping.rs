@@ -1,7 +1,7 @@
 //! Retention: deleting messages that are no longer needed.
 
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
-use crate::{BrokerSettings, DeadLetterAction, Filter, Place, Verdict};
+use crate::{BrokerSettings, DeadLetterAction, Filter, Place, TAIL_GROUP, Verdict};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -185,4 +185,23 @@ async fn copies_of_dead_letters_stay_until_a_retention_is_set() {
     broker.keep_dead_letters_for("shop", "", Some(day));
     setup.pass(day).await;
     assert_eq!(stored(&setup).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tail_does_not_change_how_long_events_and_dead_letters_stay() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    let mut asked = options("orders", "g");
+    asked.dead_letter_topic = Some("t".to_owned());
+    let _handle = subscribe(&broker, asked, &Recorder::new(&setup, |_| Verdict::drop("no"))).await;
+    setup.publish(&broker, "t", &["unread"]).await;
+    setup.publish(&broker, "orders", &["dead"]).await;
+    let tail = Recorder::acks(&setup);
+    let _tail = subscribe(&broker, options("t", &format!("{TAIL_GROUP}1")), &tail).await;
+    tail.count(2).await;
+    let day = Duration::from_secs(24 * 60 * 60);
+    setup.pass(day).await;
+    assert_eq!(stored(&setup).await, 2);
+    setup.pass(day * 7).await;
+    assert_eq!(stored(&setup).await, 1);
 }
