@@ -189,16 +189,22 @@ impl Broker {
         let snapshot = self.shared.space.snapshot(Level::Linearizable).await;
         let snapshot = snapshot.map_err(StoreError::from)?;
         let after = filter.after.as_ref().map(stamp).transpose()?.unwrap_or_default();
-        let ids = filter.ids.iter().take(DEAD_LETTERS_MAX).map(stamp);
-        let ids = ids.collect::<Result<BTreeSet<Stamp>, _>>()?;
+        let ids = filter.ids.iter().map(stamp).collect::<Result<BTreeSet<Stamp>, _>>()?;
         let limit = if ids.is_empty() { limit.clamp(1, DEAD_LETTERS_MAX) } else { usize::MAX };
+        let mut found = DeadLetterPage::default();
         let ranges = if ids.is_empty() {
             vec![keys.between(after, None)]
         } else {
             let of_id = |id| KeyRange::prefix(stamped(&keys.messages, id));
-            ids.into_iter().filter(|id| *id > after).map(of_id).collect()
+            let mut left = Vec::from_iter(ids.into_iter().filter(|id| *id > after));
+            if left.len() > DEAD_LETTERS_MAX {
+                left.truncate(DEAD_LETTERS_MAX);
+                found.next = left.last().copied().map(id);
+            }
+            left.into_iter().map(of_id).collect()
         };
-        let (mut found, mut bytes, mut scanned) = (DeadLetterPage::default(), 0, 0);
+        let mut bytes = 0;
+        let mut scanned = 0;
         for range in ranges {
             let mut scan = Scan::new(&*snapshot, &STORED_MESSAGES, range);
             while let Some(row) = scan.next().await.map_err(StoreError::from)? {
@@ -417,7 +423,10 @@ impl Filter {
     /// Whether the filter matches every dead letter; `after` is ignored.
     #[must_use]
     pub fn matches_all(&self) -> bool {
-        *self == Self { after: self.after.clone(), ..Self::default() }
+        // Everything contains the empty string, which a script passes if its variable is not set.
+        let text = self.text.clone().filter(String::is_empty);
+        let reason = self.reason.clone().filter(String::is_empty);
+        *self == Self { text, reason, after: self.after.clone(), ..Self::default() }
     }
 
     fn fits(&self, notes: &Notes) -> bool {

@@ -5,7 +5,7 @@ use super::{
     faulty_engine::{Fault, FaultyEngine},
     numbers, options, subscribe,
 };
-use crate::{Broker, DeadLetterAction, Filter, Moved, SubscribeOptions, Verdict};
+use crate::{Broker, DEAD_LETTERS_MAX, DeadLetterAction, Filter, Moved, SubscribeOptions, Verdict};
 use std::{
     sync::{
         Arc,
@@ -182,4 +182,30 @@ async fn the_dead_letters_of_a_replaced_group_go_only_to_a_group_that_is_named()
     assert_eq!(redrive(Some("new")).await, Ok((1, 0)));
     setup.pass(LONG).await;
     assert_eq!(recorder.texts(), ["a", "b"]);
+}
+
+#[test]
+fn an_empty_search_text_selects_everything() {
+    for (given, is_all) in [("", true), ("422", false)] {
+        let by_text = Filter { text: Some(given.to_owned()), ..Filter::default() };
+        let by_reason = Filter { reason: Some(given.to_owned()), ..Filter::default() };
+        assert_eq!([by_text.matches_all(), by_reason.matches_all()], [is_all; 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ids_beyond_a_page_are_on_the_next() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    let unwanted = Recorder::new(&setup, |_| Verdict::drop("unwanted"));
+    let _handle = subscribe(&broker, with_dead_letters(), &unwanted).await;
+    setup.publish(&broker, "t", &["a"]).await;
+    setup.pass(LONG).await;
+    let all = broker.dead_letters("dead", &Filter::default(), 1).await.unwrap();
+    let mut filter = Filter::default();
+    filter.ids.extend((1..=DEAD_LETTERS_MAX).map(|earlier| format!("{earlier:020x}")));
+    filter.ids.push(all.letters[0].id.clone());
+    filter.after = broker.dead_letters("dead", &filter, 1).await.unwrap().next;
+    let second = broker.dead_letters("dead", &filter, 1).await.unwrap();
+    assert_eq!((second.letters.len(), second.next), (1, None));
 }
