@@ -5,7 +5,13 @@ use anyhow::Result;
 use futures_util::future::{Either, select};
 use outrigger_events::{AnyBroker, Broker, BrokerSettings, NewMessage, Relay};
 use outrigger_keyspace::{Direction, KeyRange, Level};
-use outrigger_namespaces::transfer;
+use outrigger_namespaces::{
+    NamespaceError,
+    plan::{Action, Choice},
+    receiver,
+    tables::{Grant, Granted},
+    transfer,
+};
 use outrigger_node::BLOCKS;
 use outrigger_tests::{
     Folder, Start,
@@ -186,6 +192,43 @@ fn each_side_of_a_split_topic_keeps_its_own_group() -> Result<()> {
         assert!(topic.status == 200 && !topic.text().contains(foreign), "{}", topic.text());
     }
     Ok(())
+}
+
+#[test]
+fn a_topic_that_is_received_from_the_creation_on_has_no_gap() -> Result<()> {
+    let store = Store::with(&[])?;
+    let shop = Shop::start()?;
+    store.shop("live", &shop)?.stop()?;
+    let publish =
+        |query: &str| post(&store.holder, &format!("/v1.0/publish/pubsub/news{query}"), &json!(1));
+    publish("")?;
+    publish("?metadata.deliverAfter=1h")?;
+    let grants = [Grant {
+        from: "default".to_owned(),
+        to: "live".to_owned(),
+        granted: Some(Granted::Topic("pubsub/news".to_owned())),
+        ..Grant::default()
+    }];
+    let overtaken = with_space(store.folder.path(), async |space| {
+        let all = [Choice { pattern: "*".to_owned(), action: Action::Copy }];
+        let once = std::sync::Once::new();
+        let progress = &mut |_, _| once.call_once(|| publish("").unwrap());
+        Ok(transfer::create_with_grants(&space, &BLOCKS, "live", &all, &grants, progress).await)
+    })?;
+    assert_eq!(overtaken, Err(NamespaceError::Published("pubsub/news".to_owned())));
+    assert_eq!(store.command("namespace list")?, json!([]));
+
+    for _ in 0..2 {
+        store.command("namespace create live --receive pubsub/news --copy *")?;
+    }
+    assert!(store.refusal("namespace create live --receive pubsub/other").contains("too late"));
+    let _live = store.shop("live", &shop)?;
+    publish("")?;
+    assert_eq!(shop.0.wait_for("/on/news", 3).len(), 3);
+    with_space(store.folder.path(), async |space| {
+        assert_eq!(receiver::missed(&space, &grants[0]).await?, 0);
+        Ok(receiver::check_no_duplicates(&space, &grants[0]).await?)
+    })
 }
 
 #[test]

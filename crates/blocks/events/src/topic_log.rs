@@ -76,6 +76,12 @@ impl TopicLog {
         &self.keys.kept
     }
 
+    /// The key of the counter of all messages that were ever appended to it.
+    #[must_use]
+    pub fn counter_key(&self) -> &Bytes {
+        &self.keys.tally
+    }
+
     /// The keys of the delayed messages of its broker.
     #[must_use]
     pub fn delayed_of_broker(&self) -> KeyRange {

@@ -1,7 +1,7 @@
 //! The list of namespaces, and its changes. Every function takes the whole store.
 
 use crate::{
-    NamespaceError, pods, process_name,
+    NamespaceError, pods, process_name, split_topic,
     tables::{
         self, COMMON, Grant, Granted, LAST_RANGE, NAMESPACES, Namespace, Originals, Phase, USAGE,
         prefix_of,
@@ -25,6 +25,8 @@ pub(crate) const GRANTS_MAX: usize = 2_000;
 pub(crate) const RECEIVERS_MAX: usize = 30;
 const PAGE_ROWS: usize = 1_000;
 const COMMIT_WITHIN: Duration = Duration::from_secs(30);
+/// Nodes and runtimes that are connected have heard of a change by then, so that the next line of a script can rely on it.
+pub const HEARD_WITHIN: Duration = Duration::from_millis(500);
 
 /// Namespaces by name.
 pub type Catalog = BTreeMap<String, Namespace>;
@@ -235,20 +237,29 @@ pub(crate) async fn end_range(
     range: u32,
     filled: Option<&Filled>,
 ) -> Result<(), NamespaceError> {
-    change(store, |draft| {
-        let row = draft.row(name);
-        if row.next_range.take() != Some(range) {
-            return Err(NamespaceError::Superseded(name.to_owned()));
+    change(store, |draft| draft.end_range(name, range, filled)).await
+}
+
+/// Makes the `filled` `range` that of `name`, and in the same commit makes `grants` of topics that were copied into it.
+pub(crate) async fn end_creation(
+    store: &Space,
+    name: &str,
+    range: u32,
+    filled: &Filled,
+    grants: &[Grant],
+) -> Result<(), NamespaceError> {
+    let body = async |tx: Tx| {
+        let before = Draft::read(&tx).await?;
+        let mut draft = before.clone();
+        draft.end_range(name, range, Some(filled)).map_err(TransactError::Refused)?;
+        split_topic::check_no_gap(&tx, range, grants).await?;
+        for grant in grants {
+            draft.set_grant(grant, true).map_err(TransactError::Refused)?;
         }
-        if let Some(filled) = filled {
-            row.range = range;
-            row.is_deleted = false;
-            row.was_in_use |= filled.was_in_use;
-            row.originals = filled.originals.clone().or(row.originals.take());
-        }
-        Ok(())
-    })
-    .await
+        draft.write(&before, &tx).map_err(TransactError::Refused)
+    };
+    let done = store.transact(Deadline::after(&**store.world(), COMMIT_WITHIN), body).await;
+    done.map(drop).map_err(TransactError::into_error)
 }
 
 /// Drops the ranges of unfinished creations and restores, if it `may_cancel` them. A command that is still filling one fails.
@@ -327,6 +338,25 @@ impl Draft {
         }
         self.last_range += 1;
         Ok(self.last_range)
+    }
+
+    fn end_range(
+        &mut self,
+        name: &str,
+        range: u32,
+        filled: Option<&Filled>,
+    ) -> Result<(), NamespaceError> {
+        let row = self.row(name);
+        if row.next_range.take() != Some(range) {
+            return Err(NamespaceError::Superseded(name.to_owned()));
+        }
+        if let Some(filled) = filled {
+            row.range = range;
+            row.is_deleted = false;
+            row.was_in_use |= filled.was_in_use;
+            row.originals = filled.originals.clone().or(row.originals.take());
+        }
+        Ok(())
     }
 
     fn set_grant(&mut self, grant: &Grant, is_granted: bool) -> Result<(), NamespaceError> {

@@ -94,6 +94,8 @@ pub enum NamespaceError {
     OtherName(String),
     #[error("{refused}: the data of {app} is in {name}, which is for pods that the controller serves", refused = StoreFault::CLIENT_REFUSED)]
     AmongPods { app: String, name: String },
+    #[error("{0} got events while it was being copied, so nothing has moved")]
+    Published(String),
 }
 
 impl<T: Into<StoreFault>> From<T> for NamespaceError {
@@ -116,9 +118,10 @@ impl NamespaceError {
             Self::Mixed(_) => "use one run file for each namespace".to_owned(),
             Self::Bound(name) => format!("run its apps with --namespace {name}"),
             Self::InUse(_) => "stop the apps that write to it, or choose --copy or --leave for it".to_owned(),
+            Self::Published(_) => "stop its publishers, and repeat the command".to_owned(),
             Self::Undecided => "decide with --move, --copy or --leave and the name of a dataset, which may end in *; --leave '*' leaves all the rest, except topics that the namespace subscribes to".to_owned(),
             Self::Fixed(_) => "choose --leave for it; the site then fills itself from the other sites".to_owned(),
-            Self::ForeignGroup { .. } => "choose --copy for it: each side then keeps its own groups".to_owned(),
+            Self::ForeignGroup { .. } => "choose --copy for it, or --receive if the new namespace needs its future events too: each side then keeps its own groups".to_owned(),
             Self::Replicated(_) => "let the other sites catch up, delete the namespace, and restore it then".to_owned(),
             Self::Unfinished(_) => "wait for that command, repeat it, or add --cancel-unfinished".to_owned(),
             Self::Duplicates(_) => "wait until they are due, or add --allow-duplicates if its handlers recognise an event by its id".to_owned(),

@@ -14,6 +14,7 @@
 //! | `confined` | what a host that is bound to a namespace may do with the store |
 //! | `governor` | quotas and granted topics, applied to each commit where the engine runs |
 //! | `sender`, `receiver` | the two sides of a granted topic |
+//! | `split_topic` | a topic that a new namespace gets as a copy and by a grant |
 //! | `survey` | what a range holds, by the blocks' word on each row |
 //! | `plan`, `transfer`, `removal` | the data of a namespace when it is created or restored, and of an app that is removed |
 //! | `pods` | the isolation of a Kubernetes namespace at its first pod |
@@ -34,6 +35,7 @@ pub mod process_name;
 pub mod receiver;
 pub mod removal;
 mod sender;
+mod split_topic;
 pub mod survey;
 pub mod tables;
 pub mod transfer;

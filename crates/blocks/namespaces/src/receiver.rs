@@ -2,7 +2,7 @@
 
 use crate::{
     NamespaceError, catalog,
-    tables::{Grant, MISSED, prefix_of},
+    tables::{Grant, MISSED, count, prefix_of},
 };
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, Write};
 
@@ -20,7 +20,7 @@ pub async fn missed(store: &Space, grant: &Grant) -> Result<i64, StoreFault> {
     let Some((name, _)) = grant.topic() else { return Ok(0) };
     let snapshot = space_of(store, &grant.to).await?.snapshot(Level::Linearizable).await?;
     let counter = snapshot.get(&MISSED.key(&(name.clone(),))).await?;
-    Ok(counter.and_then(|it| it.bytes.first_chunk().copied()).map_or(0, i64::from_le_bytes))
+    Ok(count(counter))
 }
 
 /// Clears the count of the events that the receiver has missed.

@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 use outrigger_events::TopicLog;
-use outrigger_keyspace::{KeyRange, KeyTuple, Level, Record, Space, StoreFault, Table};
+use outrigger_keyspace::{KeyRange, KeyTuple, Level, Record, Space, StoreFault, Table, Value};
 
 pub(crate) const NAMESPACES: Table<(String,), Namespace> = Table::new(0x1400);
 pub(crate) const LAST_RANGE: Table<(), u32> = Table::new(0x1401);
@@ -61,6 +61,11 @@ pub(crate) async fn read<K: KeyTuple, V: Record + Default>(
     let key = table.key(&key);
     let found = store.snapshot(Level::Linearizable).await?.get(&key).await?;
     Ok(found.map(|value| table.decode(value.bytes)).transpose()?.unwrap_or_default())
+}
+
+/// The sum in the row of a counter, or 0 without a row.
+pub(crate) fn count(counter: Option<Value>) -> i64 {
+    counter.and_then(|it| it.bytes.first_chunk().copied()).map_or(0, i64::from_le_bytes)
 }
 
 /// A namespace.

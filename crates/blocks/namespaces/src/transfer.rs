@@ -11,8 +11,9 @@ use crate::{
     catalog::{self, Filled},
     plan::{Action, Choice, Plan},
     removal::delete_rows,
+    split_topic,
     survey::{Rows, Survey, size},
-    tables::{COMMON, Originals, Phase, prefix_of},
+    tables::{COMMON, Grant, Originals, Phase, prefix_of},
 };
 use outrigger_keyspace::{Entry, Space, StoreFault, Write};
 use outrigger_server::{
@@ -35,11 +36,34 @@ pub async fn create(
     choices: &[Choice],
     progress: Progress<'_>,
 ) -> Result<(), NamespaceError> {
+    create_with_grants(store, blocks, name, choices, &[], progress).await
+}
+
+/// Like [`create`], and makes `grants` in the same commit. Each gives `name` a topic of `default` that the `choices` copy.
+///
+/// # Errors
+/// Also if such a topic gets an event during the copy, which the new namespace would miss.
+pub async fn create_with_grants(
+    store: &Space,
+    blocks: &Blocks,
+    name: &str,
+    choices: &[Choice],
+    grants: &[Grant],
+    progress: Progress<'_>,
+) -> Result<(), NamespaceError> {
     if catalog::get(store, name).await?.phase() != Phase::Isolated {
         let range = catalog::begin_range(store, name, COMMON).await?;
-        let filled = fill_from_common(store, blocks, name, range, choices, progress).await;
-        catalog::end_range(store, name, range, filled.as_ref().ok()).await?;
-        filled?;
+        let filled = fill_from_common(store, blocks, name, range, choices, grants, progress).await;
+        let ended = match filled {
+            Ok(filled) => catalog::end_creation(store, name, range, &filled, grants).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = ended {
+            // This changes nothing if a commit with an unknown outcome has ended the creation after all.
+            catalog::end_range(store, name, range, None).await?;
+            return Err(error);
+        }
+        split_topic::count_missed(store, range, grants).await?;
     }
     delete_originals(store, blocks, name).await
 }
@@ -50,6 +74,7 @@ async fn fill_from_common(
     name: &str,
     range: u32,
     choices: &[Choice],
+    grants: &[Grant],
     progress: Progress<'_>,
 ) -> Result<Filled, NamespaceError> {
     let mut rows = Rows::of(store, COMMON, blocks).await?;
@@ -60,7 +85,9 @@ async fn fill_from_common(
     if total == 0 {
         return Ok(Filled { was_in_use: plan.was_in_use, originals: None });
     }
-    let is_taken = |row: &Ownership| plan.takes(row);
+    let is_taken = |entry: &Entry, row: &Ownership| {
+        plan.takes(row) && !split_topic::arrives_later(entry, grants)
+    };
     let source = Rows::at(Arc::clone(&rows.snapshot), COMMON, blocks);
     copy(source, &store.under(prefix_of(range)), is_taken, |done| progress(done, total)).await?;
 
@@ -127,10 +154,12 @@ pub async fn restore(
     let target = store.under(prefix_of(range));
     let filling = async {
         // Revoked tokens and keys stay revoked, and the audit trail stays whole.
-        let is_current = |row: &Ownership| {
+        let is_current = |_: &Entry, row: &Ownership| {
             row.dataset.owner == Owner::Store || row.mobility == Mobility::Credentials
         };
-        let is_data = |row: &Ownership| !is_current(row) && row.mobility != Mobility::Fixed;
+        let is_data = |entry: &Entry, row: &Ownership| {
+            !is_current(entry, row) && row.mobility != Mobility::Fixed
+        };
         copy(Rows::of(backup, source, blocks).await?, &target, is_data, |done| {
             progress(done, total)
         })
@@ -155,13 +184,13 @@ fn replicated(survey: &Survey) -> impl Iterator<Item = String> {
 async fn copy(
     mut source: Rows,
     target: &Space,
-    is_taken: impl Fn(&Ownership) -> bool,
+    is_taken: impl Fn(&Entry, &Ownership) -> bool,
     mut progress: impl FnMut(u64),
 ) -> Result<(), StoreFault> {
     let mut done = 0;
     while let Some(page) = source.next_page().await? {
         let mut writes = Vec::new();
-        for (entry, _) in page.into_iter().filter(|(_, row)| is_taken(row)) {
+        for (entry, _) in page.into_iter().filter(|(entry, row)| is_taken(entry, row)) {
             done += size(&entry);
             writes.push(Write::Put {
                 key: entry.key,

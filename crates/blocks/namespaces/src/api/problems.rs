@@ -113,7 +113,7 @@ async fn missed_events(
         let count @ 1.. = missed(store, grant).await? else { continue };
         let what = format!("the namespace {name} has missed {count} of the events of {topic}");
         problems.push(ListedProblem::new(Severity::Error, "granted-events-missed", "", what)
-            .cause("it was far beyond its quota, they were too large to copy, or a sender of an earlier release gave them claim checks. Repeating the grant with --forget-missed clears this")
+            .cause("it was far beyond its quota, they were too large to copy, they were published just as `namespace create --receive` ended, or a sender of an earlier release gave them claim checks. Repeating the grant with --forget-missed clears this")
             .next(command_line("namespace show", &[name], None)));
     }
     Ok(problems)

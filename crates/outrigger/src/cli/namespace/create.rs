@@ -1,25 +1,27 @@
 //! `outrigger namespace create`.
 
-use super::{Named, copy_progress, show_actions};
+use super::{Named, copy_progress, rules::topic_name, show_actions};
 use crate::cli::{
     restored::store_failed,
     store::{DataArgs, GRACE, audit},
 };
 use outrigger_command::{
     Context, Outcome,
-    failure::Failure,
+    failure::{Exit, Failure},
     output::{self, OutputFormat},
 };
+use outrigger_kernel::DEFAULT_NAMESPACE;
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{
     catalog,
     plan::{Action, Choice, Plan},
     pods::Leaving,
-    tables::Phase,
+    receiver::missed,
+    tables::{Grant, Granted, Phase},
     transfer,
 };
 use outrigger_node::BLOCKS;
-use std::{fs, process::ExitCode};
+use std::{collections::BTreeSet, fs, process::ExitCode};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct CreateArgs {
@@ -37,6 +39,9 @@ pub(super) struct CreateArgs {
     /// Leave it to the other namespaces.
     #[arg(long, value_name = "DATASET")]
     leave: Vec<String>,
+    /// Copy this topic, and grant the new namespace its future events in the same step.
+    #[arg(long, value_name = "PUBSUB/TOPIC", value_parser = topic_name)]
+    receive: Vec<String>,
 }
 
 /// Makes a store in a folder that is still empty, so that a namespace can be created before its first app starts.
@@ -54,7 +59,14 @@ pub(super) async fn run(args: &CreateArgs, store: &Space, context: &Context) -> 
     let Named { name, common } = &args.named;
     let format = common.output.format();
     let choices = args.choices();
-    if catalog::get(store, name).await.map_err(store_failed)?.phase() == Phase::Isolated {
+    let grants = args.grants();
+    let namespace = catalog::get(store, name).await.map_err(store_failed)?;
+    if namespace.phase() == Phase::Isolated {
+        if !grants.iter().all(|grant| namespace.grants.contains(grant)) {
+            let what = format!("{name} is isolated already, so it is too late for --receive");
+            return Err(Failure::new("OUTR-0001", Exit::Usage, what)
+                .help("share the topic's future events with `outrigger namespace grant`"));
+        }
         if !args.dry_run {
             transfer::delete_originals(store, &BLOCKS, name).await?;
         }
@@ -63,7 +75,7 @@ pub(super) async fn run(args: &CreateArgs, store: &Space, context: &Context) -> 
     let plan = Plan::make(store, &BLOCKS, name, &choices).await?;
     show(&plan, format);
     plan.check()?;
-    note_split_topics(&plan, name);
+    note_split_topics(&plan, name, &args.receive);
     if args.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
@@ -71,7 +83,22 @@ pub(super) async fn run(args: &CreateArgs, store: &Space, context: &Context) -> 
     let leaving = Leaving::read(store, name).await.map_err(store_failed)?;
     common.data.check_stopped(store, |app| leaving.contains(app), context).await?;
     audit(store, "CreateNamespace", context).await;
-    transfer::create(store, &BLOCKS, name, &choices, &mut copy_progress(&*context.world)).await?;
+    let world = &*context.world;
+    transfer::create_with_grants(
+        store,
+        &BLOCKS,
+        name,
+        &choices,
+        &grants,
+        &mut copy_progress(world),
+    )
+    .await?;
+    for grant in &grants {
+        let count @ 1.. = missed(store, grant).await.map_err(store_failed)? else { continue };
+        output::note(&format!(
+            "{name} has missed {count} of the granted events; see `outrigger doctor`"
+        ));
+    }
     // In other formats, the plan is the whole output.
     if format == OutputFormat::Table {
         args.named.done("is isolated")
@@ -89,17 +116,31 @@ impl CreateArgs {
             choices
                 .extend(patterns.iter().map(|it| Choice { pattern: it.trim().to_owned(), action }));
         }
+        // Last, so that they overrule another choice for the same topic.
+        for topic in &self.receive {
+            choices.push(Choice { pattern: format!("topic/{topic}"), action: Action::Copy });
+        }
         choices
+    }
+
+    fn grants(&self) -> Vec<Grant> {
+        let grant = |topic: &String| Grant {
+            from: DEFAULT_NAMESPACE.to_owned(),
+            to: self.named.name.clone(),
+            granted: Some(Granted::Topic(topic.clone())),
+            ..Grant::default()
+        };
+        BTreeSet::from_iter(&self.receive).into_iter().map(grant).collect()
     }
 }
 
 /// The grant is left to the operator, who alone knows which side publishes, and whether the other may read that.
-fn note_split_topics(plan: &Plan, name: &str) {
+fn note_split_topics(plan: &Plan, name: &str, received: &[String]) {
     for (dataset, (_, action)) in &plan.datasets {
-        if dataset.kind == "topic" && *action == Action::Copy {
+        if dataset.kind == "topic" && *action == Action::Copy && !received.contains(&dataset.name) {
             let topic = &dataset.name;
             output::note(&format!(
-                "new events of {topic} will stay on their own side. To share them, keep its publishers stopped from before the creation until `outrigger namespace grant default --to {name} --topic {topic}`, or the reverse grant, has run"
+                "new events of {topic} will stay on their own side. If {name} needs those from outside, create it with `--receive {topic}`. If apps outside need those of {name}, run `outrigger namespace grant {name} --to default --topic {topic}` before you start its apps"
             ));
         }
     }

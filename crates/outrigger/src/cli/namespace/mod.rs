@@ -83,7 +83,7 @@ pub(super) async fn run(args: NamespaceArgs, context: Context) -> Outcome {
         Restore(args) => &args.named.common,
     };
     let work = async |store: &Space| match &args.subcommand {
-        Create(args) => create::run(args, store, context).await,
+        Create(args) => Box::pin(create::run(args, store, context)).await,
         List(common) => show::list(store, common.output.format()).await,
         Show(named) => show::one(named, store).await,
         Quota(args) => rules::quota(args, store, context).await,

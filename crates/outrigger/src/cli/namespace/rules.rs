@@ -10,16 +10,14 @@ use outrigger_command::{
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
 use outrigger_namespaces::{
-    catalog, pods,
+    catalog::{self, HEARD_WITHIN},
+    pods,
     receiver::{check_no_duplicates, forget_missed, missed},
     tables::{EVERY_APP, Grant, Granted, Phase},
 };
 use outrigger_node::settings::flags::Flags;
 use outrigger_resources::spellings;
-use std::time::Duration;
 
-/// Nodes and runtimes that are connected have heard of a change by then, so that the next line of a script can rely on it.
-const HEARD_WITHIN: Duration = Duration::from_millis(500);
 /// The runtime's own rows and leases need this much.
 const BYTES_MIN: u64 = 64 << 10;
 const COMMIT_RATE_MIN: u32 = 10;
@@ -110,12 +108,16 @@ fn calls(text: &str) -> Result<Granted, &'static str> {
 }
 
 fn topic(text: &str) -> Result<Granted, &'static str> {
+    topic_name(text).map(Granted::Topic)
+}
+
+pub(super) fn topic_name(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('*');
     let is_topic =
         text.split_once('/').is_some_and(|(pubsub, topic)| is_name(pubsub) && is_name(topic));
     is_topic
-        .then(|| Granted::Topic(text.to_owned()))
+        .then(|| text.to_owned())
         .ok_or("name one topic with its component, such as pubsub/orders")
 }
 
