@@ -48,11 +48,13 @@ fn names_and_numbers_arrive_as_written_and_results_are_shown() -> Result<()> {
     add(
         &node,
         "bad",
-        &json!({ "due_time": "0s", "schedule": "@every 1h", "failure_policy": policy }),
+        &json!({ "due_time": "0s", "schedule": "@every 1h", "failure_policy": policy, "missed": "all" }),
     )?;
     let listed = || stdout_of(&node, &["job", "list"]).ok();
     eventually("the last attempt", || listed().filter(|list| list.contains("attempt 3")));
     let job = node.get("/v1.0/jobs/bad")?.json();
+    ensure!(job["missed"] == "all", "{job}");
+    ensure!(stdout_of(&node, &["job", "show", "bad"])?.contains("missed"));
     ensure!(job["dueTime"] == "0s" && job["failurePolicy"]["constant"]["maxRetries"] == 2, "{job}");
     ensure!(job["lastResult"]["error"].as_str().is_some_and(|why| why.contains("500")), "{job}");
     let metrics = http::send(node.ports.metrics, "GET", "/metrics", &[], b"")?.text();

@@ -124,6 +124,11 @@ fn shown(name: &str, job: &Job) -> ShownJob {
         attempt: last.attempt,
     });
     let WrittenTimes { due, ends } = written_times(job);
+    let missed = match job.missed() {
+        Missed::Once => None,
+        Missed::All => Some("all".to_owned()),
+        Missed::None => Some("none".to_owned()),
+    };
     ShownJob {
         name: name.to_owned(),
         schedule: Some(job.schedule.clone()).filter(|text| !text.is_empty()),
@@ -135,6 +140,7 @@ fn shown(name: &str, job: &Job) -> ShownJob {
         running_since: job.claim.as_ref().map(|claim| rfc3339(Wall(claim.since_ms))),
         last_result,
         data: data::shown(job),
+        missed,
     }
 }
 

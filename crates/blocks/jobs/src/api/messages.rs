@@ -91,6 +91,9 @@ pub struct ShownJob {
     pub last_result: Option<JobResult>,
     /// What the app is given; null if that is not JSON.
     pub data: Option<Box<RawValue>>,
+    /// Which missed calls are made up for: `all` or `none`. Absent for the default, `once`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missed: Option<String>,
 }
 
 /// What happens when the call of a job fails.
