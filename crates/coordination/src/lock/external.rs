@@ -12,6 +12,8 @@ use std::{sync::Arc, time::Duration};
 /// The backoff between the attempts of a waiting request.
 const POLL_BACKOFF: Backoff =
     Backoff::EqualJitter { base: Duration::from_millis(20), max: Duration::from_millis(500) };
+/// The least time that an attempt of a waiting request has for its response.
+const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// An external lock store.
 pub trait ExternalLocks: Send + Sync + 'static {
@@ -92,7 +94,9 @@ impl<'a> Adapter<'a> {
         let world = self.world;
         let mut tries = 0_u32;
         loop {
-            if let Some(held) = self.try_acquire(request, deadline).await? {
+            // An attempt that is cut off at the end of the wait could take the lock without its owner knowing.
+            let respond_by = deadline.max(Deadline::after(world, ATTEMPT_TIMEOUT_MIN));
+            if let Some(held) = self.try_acquire(request, respond_by).await? {
                 return Ok(held);
             }
             tries = tries.saturating_add(1);

@@ -2,6 +2,7 @@
 
 mod barrier;
 mod clocks;
+mod external;
 mod proxy;
 mod sessions;
 mod upgrades;
