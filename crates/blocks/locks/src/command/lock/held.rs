@@ -160,7 +160,17 @@ impl LockedCommand {
             let is_transient = busy && failure.exit() != Exit::NotFound;
             LockError { failure, is_transient }
         })?;
-        let Some(token) = reply.fencing_token else { return Ok(None) };
+        if !reply.success {
+            return Ok(None);
+        }
+        let Some(token) = reply.fencing_token else {
+            self.release(client, None).await;
+            let what = format!("a command cannot run under a lock of {store}");
+            let failure = Failure::new("OUTR-0001", Exit::Usage, what)
+                .why("that store has no fencing tokens")
+                .help("use a component of type lock.outrigger");
+            return Err(LockError { failure, is_transient: false });
+        };
         // The TTL starts at the grant, so counting from the response would overestimate it by the response's latency.
         // An immediate renewal gives a safe start time.
         let lock = Lock { token, sent_at: world.mono() };
@@ -187,7 +197,7 @@ impl LockedCommand {
         let mut process = match started {
             Ok(process) => process,
             Err(failure) => {
-                self.release(client, lock.token).await;
+                self.release(client, Some(lock.token)).await;
                 return Err(failure);
             }
         };
@@ -211,7 +221,7 @@ impl LockedCommand {
                 process.stop(end.since(world.mono())).await;
             }
         }
-        Ok((end_reason, self.release(client, lock.token).await))
+        Ok((end_reason, self.release(client, Some(lock.token)).await))
     }
 
     /// Renews the lock until that fails, and returns the reason.
@@ -269,8 +279,8 @@ impl LockedCommand {
         Ok(call.send("renewing").await?.success.then_some(Lock { sent_at, ..lock }))
     }
 
-    async fn release(&self, client: &Client, token: u64) -> bool {
-        let (client, body) = (client.within(RESPONSE_TIMEOUT), self.body(Some(token)));
+    async fn release(&self, client: &Client, token: Option<u64>) -> bool {
+        let (client, body) = (client.within(RESPONSE_TIMEOUT), self.body(token));
         let call = UnlockAlpha1::call(&client, [&self.lock_name.store]).json(&body);
         call.send("releasing").await.is_ok()
     }

@@ -81,3 +81,11 @@ async fn permanent_errors_and_plain_locks_are_not_retried() {
         assert!(failure.contains(code), "{failure}");
     }
 }
+
+#[tokio::test]
+async fn a_store_without_fencing_tokens_is_refused() {
+    let responses =
+        vec![(200, r#"{"success":false}"#), (200, r#"{"success":true}"#), (200, r#"{"status":0}"#)];
+    let failure = take(Requeue::Yes, responses).await.unwrap_err();
+    assert!(failure.contains("no fencing tokens"), "{failure}");
+}
