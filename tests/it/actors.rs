@@ -9,7 +9,7 @@ use std::{
     path::Path,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
     time::Duration,
@@ -188,6 +188,25 @@ fn an_app_whose_first_list_of_types_is_cut_is_asked_again() -> Result<()> {
     })?;
     let node = Start::sidecar("shop").app_port(app.port).ready()?;
     assert_eq!(node.post("/v1.0/actors/Cart/7/method/m", &json!(1))?.status, 200);
+    Ok(())
+}
+
+#[test]
+fn an_app_that_fails_during_a_long_start_hosts_its_actors_afterwards() -> Result<()> {
+    // After so many failures, the runtime takes the app to have no types.
+    const FAILURES: usize = 7;
+    let requests = AtomicUsize::new(0);
+    let app = App::start(move |it| match it.path.as_str() {
+        "/dapr/config" if requests.fetch_add(1, Ordering::Relaxed) < FAILURES => Reply::status(503),
+        "/dapr/config" => Reply::json(&json!({"entities": ["Cart"]})),
+        path => Reply::status(if path.starts_with("/actors/") { 200 } else { 404 }),
+    })?;
+    let node = Start::sidecar("shop").app_port(app.port).ready()?;
+    wait::within(wait::SOON * 6, "the actor is hosted", || {
+        let called = node.post("/v1.0/actors/Cart/7/method/m", &json!(1)).ok()?;
+        (called.status == 200).then_some(())
+    });
+    assert!(node.log().contains("hosts no actors until it does"), "{}", node.log());
     Ok(())
 }
 

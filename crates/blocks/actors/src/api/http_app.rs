@@ -45,6 +45,8 @@ const PROBE_INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Durat
 const PROBES_PER_CONFIG: u64 = 10;
 /// The timeout of the request for the configuration, and how often it is made if the app answers with a server error.
 const CONFIG: (Duration, u32) = (Duration::from_secs(10), 6);
+/// How often an app is asked for its types once it has failed all of those requests.
+const FAILING_APP_INTERVAL: Duration = Duration::from_secs(10);
 /// The most bytes of an app's error that are passed on.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
@@ -54,6 +56,8 @@ pub(super) struct HttpApp {
     health: HealthWatch,
     /// Whether a reminder has failed, perhaps since the app no longer has its type.
     has_failed: AtomicBool,
+    /// Whether it has no types only because it fails to name them.
+    is_config_failing: AtomicBool,
 }
 
 any_case! {
@@ -147,6 +151,11 @@ pub(super) fn machine(host: &Host) -> String {
     }
 }
 
+/// Whether a response to `GET /dapr/config` with this status settles which types the app has.
+fn is_conclusive(status: StatusCode) -> bool {
+    !status.is_server_error() || status == StatusCode::NOT_IMPLEMENTED
+}
+
 impl HttpApp {
     /// Whether the app of `host` is asked for its actors.
     pub(super) fn is_asked(host: &Host) -> bool {
@@ -161,6 +170,7 @@ impl HttpApp {
             channel,
             health,
             has_failed: false.into(),
+            is_config_failing: false.into(),
         }))
     }
 
@@ -188,16 +198,15 @@ impl HttpApp {
                     });
                     return config.map(|it| it.types()).unwrap_or_default();
                 }
-                Some(Ok((status, _)))
-                    if !status.is_server_error() || status == StatusCode::NOT_IMPLEMENTED =>
-                {
-                    return Types::new();
-                }
+                Some(Ok((status, _))) if is_conclusive(status) => return Types::new(),
                 Some(Err(CallError::Connect { .. })) => {
                     self.channel.wait_until_open(PROBE_INTERVALS.0).await
                 }
                 _ if failures == CONFIG.1 => {
-                    tracing::warn!("the app has not answered /dapr/config, so it hosts no actors");
+                    tracing::warn!(
+                        "the app has not answered /dapr/config, so it hosts no actors until it does"
+                    );
+                    self.is_config_failing.store(true, Relaxed);
                     return Types::new();
                 }
                 _ => {
@@ -233,8 +242,22 @@ impl HttpApp {
         within(&*host.world, due, asking).await.ok()
     }
 
+    /// Waits until an app that has failed to name its types, as during a slow start, no longer fails.
+    async fn until_recovered(&self) {
+        let Some(host) = self.host.upgrade() else { return pending().await };
+        loop {
+            match self.ask_config(&host).await {
+                Some(Ok((status, _))) if is_conclusive(status) => return,
+                _ => host.world.sleep(FAILING_APP_INTERVAL).await,
+            }
+        }
+    }
+
     /// Waits until nothing listens at the port of an app that has `types`, or it names others after a restart that was too quick to see.
     pub(super) async fn until_replaced(&self, types: Types) {
+        if self.is_config_failing.swap(false, Relaxed) && types.is_empty() {
+            return self.until_recovered().await;
+        }
         let Some(host) = self.host.upgrade().filter(|_| !types.is_empty()) else {
             return pending().await;
         };
