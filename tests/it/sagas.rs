@@ -464,6 +464,10 @@ fn a_renamed_saga_leaves_the_history_of_its_topic_alone_unless_it_asks_for_it() 
 
 #[test]
 fn a_trigger_keeps_its_failed_events_when_its_consumer_id_changes() -> Result<()> {
+    [false, true].into_iter().try_for_each(change_consumer_id)
+}
+
+fn change_consumer_id(history: bool) -> Result<()> {
     let app = services()?;
     let data = Folder::new("sagas")?;
     let start = |consumer_id, member: &str| {
@@ -474,7 +478,7 @@ fn a_trigger_keeps_its_failed_events_when_its_consumer_id_changes() -> Result<()
             &[("consumerID", consumer_id)],
         );
         let spec = format!(
-            " {{triggers: [{{pubsub: log, topic: orders, when: event.data.{member}}}], steps: [{{name: a, call: {{app: shop, path: /do/charge}}}}]}}"
+            " {{triggers: [{{pubsub: log, topic: orders, history: {history}, when: event.data.{member}}}], steps: [{{name: a, call: {{app: shop, path: /do/charge}}}}]}}"
         );
         shop(&app, &spec).resource("log.yaml", &log).data(data.path()).ready()
     };
@@ -482,7 +486,9 @@ fn a_trigger_keeps_its_failed_events_when_its_consumer_id_changes() -> Result<()
     accepted(&first, "/v1.0/publish/log/orders", &json!({"paid": true}))?;
     eventually("its failure", || has_problem(&first, "event-failing"));
     first.stop()?;
-    let _second = start("pod-2", "paid")?;
+    let second = start("pod-2", "paid")?;
     assert_eq!(app.wait_for("/do/charge", 1), [json!({"paid": true})]);
+    let topics = second.get("/v1.0-alpha1/topics/log")?.json();
+    assert_eq!(topics["topics"][0]["groups"], 1, "{topics}");
     Ok(())
 }

@@ -11,6 +11,7 @@
 
 mod actions;
 mod announcer;
+mod app_wait;
 mod calls;
 pub(crate) mod codes;
 mod duties;

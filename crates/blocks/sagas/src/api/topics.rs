@@ -1,6 +1,7 @@
 //! Reads a topic for the runtime itself: its events start instances, or are replies to the events of sagas.
 
 use super::{
+    app_wait::AppWait,
     duties::{Duties, Duty, Stages},
     stream_events::StreamEvent,
 };
@@ -36,8 +37,6 @@ const STREAM_DELETED: &str = "outrigger.stream.deleted";
 const ID_BYTES_MAX: usize = 1_024;
 /// The pause before another attempt to subscribe, and how long the events in flight have at a stop.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a [reserved](ReservedTopics) topic waits for the app before that is a problem.
-const APP_STARTS_WITHIN: Duration = Duration::from_secs(30);
 
 /// The name of a consumer group, without the component's `consumerID` that may stand before it.
 pub(super) fn stable_group(app_id: &str, purpose: &str) -> String {
@@ -67,7 +66,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let reader =
         Arc::new(Reader { host: Arc::clone(host), duty: duty.clone(), stop: stages.stop.clone() });
     let mut problem: Option<(String, Reported)> = None;
-    let mut wait = AppWait { since: stages.since, is_wanted: false };
+    let mut wait = AppWait::new(stages.since);
     while !stages.stop.is_cancelled() {
         let subscribing =
             subscribe(&reader, find(), topic, (&purpose, dead_letter_topic.clone()), &mut wait);
@@ -132,42 +131,6 @@ async fn until_app_subscribes(host: &Host, TopicName { pubsub, topic }: &TopicNa
     }
 }
 
-/// The wait for the app to say whether it subscribes to a [reserved](ReservedTopics) topic.
-struct AppWait {
-    since: Wall,
-    /// Whether it did when it last said so. The waiting events are then the app's too, however long it is down.
-    is_wanted: bool,
-}
-
-/// Waits until a [reserved](ReservedTopics) topic may be read.
-async fn await_app(
-    host: &Host,
-    pubsub: &str,
-    topic: &str,
-    wait: &mut AppWait,
-) -> Result<(), GroupConflict> {
-    while let Some(conflict) = ReservedTopics::against_runtime(host, pubsub, topic) {
-        let waited = host.world.wall().since(wait.since);
-        wait.is_wanted |= matches!(conflict, GroupConflict::With(_));
-        match conflict {
-            _ if wait.is_wanted => return Err(conflict),
-            GroupConflict::Undecided if waited < APP_STARTS_WITHIN => {
-                host.world.sleep(PAUSE).await;
-            }
-            GroupConflict::Undecided if ReservedTopics::gives_up_on_app(host, pubsub, waited) => {
-                tracing::warn!(
-                    app_id = &*host.app_id,
-                    "{conflict}; {pubsub}/{topic} is read all the same, unless you pass --strict-resources"
-                );
-                break;
-            }
-            _ => return Err(conflict),
-        }
-    }
-    wait.is_wanted = false;
-    Ok(())
-}
-
 async fn subscribe(
     reader: &Arc<Reader>,
     component: Option<Arc<PubsubComponent>>,
@@ -183,7 +146,7 @@ async fn subscribe(
             "the scopes of the component do not allow the app to subscribe to it".to_owned()
         );
     }
-    await_app(&reader.host, pubsub, topic, wait).await.map_err(|it| it.to_string())?;
+    wait.until_readable(&reader.host, pubsub, topic).await.map_err(|it| it.to_string())?;
     let embedded = match &component.broker {
         AnyBroker::Embedded(broker) => Some(broker),
         AnyBroker::External(_) => None,
@@ -196,15 +159,17 @@ async fn subscribe(
     } else {
         format!("{own}--{stable_name}")
     };
-    if let (Some(broker), Duty::Trigger { reads_history: false, .. }) = (embedded, &reader.duty) {
+    if let (Some(broker), Duty::Trigger { reads_history, .. }) = (embedded, &reader.duty) {
         // A trigger is not new because its `consumerID` is, as `{podName}` is at each deploy. It keeps its group, with the failed events.
         let is_same_trigger = |other: &str| is_group_of(other, &stable_name);
         let earlier = broker.earlier_group(topic, &component.app, &group, &is_same_trigger).await;
         group = earlier.map_err(|error| error.to_string())?.unwrap_or(group);
-        broker
-            .register_at_end(topic, &group, wait.since)
-            .await
-            .map_err(|error| error.to_string())?;
+        if !*reads_history {
+            broker
+                .register_at_end(topic, &group, wait.since)
+                .await
+                .map_err(|error| error.to_string())?;
+        }
     }
     component.check_dead_letter_topic(dead_letter_topic.as_deref())?;
     let mut options = SubscribeOptions::new(topic, group).skipping();
