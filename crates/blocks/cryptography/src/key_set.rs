@@ -2,13 +2,15 @@
 
 use crate::{CryptoError, Key, Keys, key::Jwk};
 use bytes::Bytes;
-use outrigger_kernel::{BoxFuture, Mono, World};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use serde::Deserialize;
 use std::{fmt, sync::Arc, time::Duration};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 /// How soon the key set is fetched again after a failure, or when it lacks the requested key.
 const REFETCH_AFTER: Duration = Duration::from_secs(5);
+/// Requests for a cached key wait for a fetch, which may replace the key, until that fetch has taken this long.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Fetches the JWKS document, or returns an error message.
 pub type Fetch = Arc<dyn Fn() -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
@@ -18,12 +20,18 @@ pub struct KeySet {
     fetch: Fetch,
     fresh_for: Duration,
     world: Arc<dyn World>,
-    cache: Mutex<Option<CachedSet>>,
+    cache: watch::Sender<CachedSet>,
+    /// Held during a fetch.
+    fetching: Arc<Mutex<()>>,
 }
 
+#[derive(Default)]
 struct CachedSet {
     keys: Vec<Jwk>,
-    since: Mono,
+    /// When the last attempt ended.
+    since: Option<Mono>,
+    /// When the running attempt began.
+    fetching_since: Option<Mono>,
     /// Why the last attempt failed.
     failure: Option<String>,
 }
@@ -37,7 +45,7 @@ impl KeySet {
     /// The key set that `fetch` returns, cached for `fresh_for`.
     #[must_use]
     pub fn new(fetch: Fetch, fresh_for: Duration, world: Arc<dyn World>) -> Self {
-        Self { fetch, fresh_for, world, cache: Mutex::default() }
+        Self { fetch, fresh_for, world, cache: watch::Sender::default(), fetching: Arc::default() }
     }
 
     /// Checks that `document` is a JSON Web Key Set.
@@ -49,34 +57,73 @@ impl KeySet {
     }
 
     async fn key(&self, name: &str) -> Result<Key, CryptoError> {
-        let mut cache = self.cache.lock().await;
-        let named = |cache: &CachedSet| cache.keys.iter().find(|key| key.kid == name).cloned();
-        let now = self.world.mono();
-        let is_due = cache.as_ref().is_none_or(|cache| {
-            let is_complete = cache.failure.is_none() && named(cache).is_some();
-            let ttl = if is_complete { self.fresh_for } else { self.fresh_for.min(REFETCH_AFTER) };
-            now.since(cache.since) >= ttl
-        });
-        if is_due {
-            let read = (self.fetch)().await.and_then(|document| read(&document));
-            let before = cache.take().map(|cache| cache.keys).unwrap_or_default();
-            let (keys, failure) = match read {
-                Ok(keys) => (keys, None),
-                // Stale keys are better than none.
-                Err(reason) => (before, Some(reason)),
-            };
-            if let Some(reason) = &failure {
-                tracing::warn!(reason, "a set of keys cannot be read");
-            }
-            *cache = Some(CachedSet { keys, since: now, failure });
+        let is_cached = self.cache.borrow().named(name).is_some();
+        if !is_cached {
+            self.refresh(name).await;
+        } else if self.is_due(name) {
+            let deadline = Deadline::after(&*self.world, self.patience_left());
+            _ = within(&*self.world, deadline, self.refresh(name)).await;
         }
-        let failure = cache.as_ref().and_then(|cache| cache.failure.clone());
-        match cache.as_ref().and_then(named) {
-            Some(key) => Key::from_jwk(&key),
-            None => Err(CryptoError::Key(match failure {
+        let cache = self.cache.borrow();
+        match cache.named(name) {
+            Some(key) => Key::from_jwk(key),
+            None => Err(CryptoError::Key(match &cache.failure {
                 Some(reason) => format!("the set of keys cannot be read: {reason}"),
                 None => format!("there is no key with the id {name:?}"),
             })),
+        }
+    }
+
+    fn patience_left(&self) -> Duration {
+        let began = self.cache.borrow().fetching_since;
+        began.map_or(PATIENCE, |began| PATIENCE.saturating_sub(self.world.mono().since(began)))
+    }
+
+    fn is_due(&self, name: &str) -> bool {
+        let cache = self.cache.borrow();
+        let is_complete = cache.failure.is_none() && cache.named(name).is_some();
+        let ttl = if is_complete { self.fresh_for } else { self.fresh_for.min(REFETCH_AFTER) };
+        cache.since.is_none_or(|since| self.world.mono().since(since) >= ttl)
+    }
+
+    /// Fetches the set if that is due for the key `name`. The fetch goes on if the request stops waiting.
+    async fn refresh(&self, name: &str) {
+        let turn = Arc::clone(&self.fetching).lock_owned().await;
+        if !self.is_due(name) {
+            return;
+        }
+        self.cache.send_modify(|cache| cache.fetching_since = Some(self.world.mono()));
+        let document = (self.fetch)();
+        let world = Arc::clone(&self.world);
+        let cache = self.cache.clone();
+        let fetching = async move {
+            let keys = document.await.and_then(|document| read(&document));
+            cache.send_modify(|cache| cache.update(keys, world.mono()));
+            drop(turn);
+        };
+        drop(self.world.spawn("key set", Box::pin(fetching)));
+        drop(self.fetching.lock().await);
+    }
+}
+
+impl CachedSet {
+    fn named(&self, name: &str) -> Option<&Jwk> {
+        self.keys.iter().find(|key| key.kid == name)
+    }
+
+    fn update(&mut self, fetched: Result<Vec<Jwk>, String>, now: Mono) {
+        self.since = Some(now);
+        self.fetching_since = None;
+        match fetched {
+            Ok(keys) => {
+                self.keys = keys;
+                self.failure = None;
+            }
+            // Stale keys are better than none.
+            Err(reason) => {
+                tracing::warn!(reason, "a set of keys cannot be read");
+                self.failure = Some(reason);
+            }
         }
     }
 }

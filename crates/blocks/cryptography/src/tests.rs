@@ -3,6 +3,7 @@
 
 use crate::{Cipher, CryptoError, Fetch, Head, Key, KeyFolder, KeySet, Keys, Wrapping, seal};
 use bytes::{Bytes, BytesMut};
+use outrigger_kernel::{Deadline, World, within};
 use outrigger_sim::SimWorld;
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
@@ -161,4 +162,44 @@ async fn keys_load_from_folders_and_key_sets() {
     for (name, content) in [("a.json", "{}"), ("a.pem", "x"), ("a", ""), ("b", r#"{"kty":"EC"}"#)] {
         assert!(Key::parse(name, content.as_bytes()).is_err(), "{name}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cached_keys_are_served_while_a_fetch_hangs() {
+    let world: Arc<dyn World> = SimWorld::new(1);
+    let server = Arc::new(tokio::sync::Mutex::new(fs::read(file("keys.json")).unwrap()));
+    let served = Arc::clone(&server);
+    let fetch: Fetch = Arc::new(move || {
+        let served = Arc::clone(&served);
+        Box::pin(async move { Ok(Bytes::from(served.lock().await.clone())) })
+    });
+    let fresh_for = Duration::from_mins(10);
+    let set = KeySet::new(fetch, fresh_for, Arc::clone(&world));
+    set.find("secret").await.unwrap();
+
+    let mut hanging = server.lock().await;
+    world.sleep(fresh_for).await;
+    let deadline = Deadline::after(&*world, Duration::from_secs(2));
+    for _ in 0..10 {
+        within(&*world, deadline, set.find("secret")).await.unwrap().unwrap();
+    }
+
+    // The late response is still used, and has withdrawn the key.
+    *hanging = br#"{"keys": []}"#.to_vec();
+    drop(hanging);
+    world.sleep(Duration::from_secs(1)).await;
+    assert!(set.find("secret").await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_requests_do_not_get_a_withdrawn_key() {
+    let keys = Bytes::from(fs::read(file("keys.json")).unwrap());
+    let (content, read) = tokio::sync::watch::channel(keys);
+    let fetch: Fetch = Arc::new(move || Box::pin(std::future::ready(Ok(read.borrow().clone()))));
+    let set = KeySet::new(fetch, Duration::ZERO, SimWorld::new(1));
+    set.find("secret").await.unwrap();
+
+    content.send(Bytes::from_static(br#"{"keys": []}"#)).unwrap();
+    let (first, second) = tokio::join!(set.find("secret"), set.find("secret"));
+    assert!(first.is_err() && second.is_err());
 }
