@@ -3,7 +3,7 @@
 use crate::{
     ConsoleOptions, audit, guard,
     tables::{Action, Token},
-    tokens::{Tokens, new_secret},
+    tokens::{Tokens, hash, new_secret},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Space, memory::Memory};
@@ -36,6 +36,25 @@ async fn a_token_works_until_it_expires_or_is_revoked() {
     assert_eq!((role(&ann).await, role(&bob).await), (None, Some(Role::Read)));
     world.sleep(Duration::from_secs(60)).await;
     assert_eq!((role(&bob).await, tokens.list().await.unwrap().len()), (None, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_that_another_runtime_has_revoked_does_not_return_in_an_outage() {
+    let tokens = Tokens::new(space());
+    let world = &**tokens.space.world();
+    let now = tokens.space.now().0;
+    let deadline = Deadline::after(world, Duration::from_secs(600));
+    let secrets = [(); 2].map(|()| new_secret().unwrap());
+    for (secret, name) in secrets.iter().zip(["ann", "bob"]) {
+        let token = Token::new(name, Role::Write, now, now + 60_000);
+        tokens.add(secret, &token, deadline).await.unwrap();
+        tokens.check(secret, false).await.unwrap().unwrap();
+    }
+    world.sleep(Duration::from_secs(1)).await;
+    Tokens::new(tokens.space.clone()).revoke("ann", deadline).await.unwrap();
+    world.sleep(Duration::from_secs(1)).await;
+    let are_valid = secrets.map(|secret| tokens.valid_in_outage(&hash(&secret)).is_some());
+    assert_eq!(are_valid, [false, true]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,12 +3,12 @@
 use crate::tables::{TOKENS, Token};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_kernel::{Deadline, TaskHandle, Wall, within};
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError};
-use outrigger_work::Scan;
+use outrigger_work::{Scan, until_done};
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
@@ -23,8 +23,18 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Tokens {
     pub(crate) space: Space,
-    /// The tokens that were valid when they were last checked. They stay so while the store is away, when a console is needed most.
-    last_known: Mutex<BTreeMap<Bytes, Token>>,
+    /// The tokens that were accepted and not revoked since. They stay valid while the store is away, when a console is needed most.
+    last_known: Arc<Mutex<KnownTokens>>,
+}
+
+/// By hash.
+type KnownTokens = BTreeMap<Bytes, KnownToken>;
+
+#[derive(Debug)]
+struct KnownToken {
+    token: Token,
+    /// Runs [`forget_when_revoked`].
+    watcher: Option<TaskHandle>,
 }
 
 /// A new secret; `None` if the system has no random bytes.
@@ -40,7 +50,7 @@ pub(crate) fn hash(secret: &str) -> Bytes {
 
 impl Tokens {
     pub(crate) fn new(space: Space) -> Self {
-        Self { space, last_known: Mutex::default() }
+        Self { space, last_known: Arc::default() }
     }
 
     /// Stores `token` for `secret`. Returns false if there are too many.
@@ -100,33 +110,70 @@ impl Tokens {
         if !secret.starts_with(PREFIX) {
             return Ok(None);
         }
-        let (hash, world) = (hash(secret), &**self.space.world());
-        let reading = async {
-            let stored = self
-                .space
-                .snapshot(Level::Linearizable)
-                .await?
-                .get(&TOKENS.key(&(hash.clone(),)))
-                .await?;
-            Ok::<_, StoreFault>(stored.map(|value| TOKENS.decode(value.bytes)).transpose()?)
-        };
+        let hash = hash(secret);
+        let world = &**self.space.world();
         let deadline =
             Deadline::after(world, if is_store_away { Duration::ZERO } else { CHECK_TIMEOUT });
-        let read = within(world, deadline, reading).await;
+        let read = within(world, deadline, stored(&self.space, &hash)).await;
         let read =
             read.unwrap_or_else(|_| Err(StoreFault::Unavailable("it does not answer".to_owned())));
-        let mut last_known = self.last_known.lock().unwrap_or_else(PoisonError::into_inner);
-        last_known.retain(|_, token| self.is_current(token));
         match read {
             Ok(Some(token)) if self.is_current(&token) => {
-                Ok(Some(last_known.entry(hash).or_insert(token).clone()))
+                self.remember(hash, &token);
+                Ok(Some(token))
             }
-            Ok(_) => Ok(last_known.remove(&hash).and(None)),
-            Err(error) => last_known.get(&hash).cloned().map(Some).ok_or(error),
+            Ok(_) => Ok(lock(&self.last_known).remove(&hash).and(None)),
+            Err(error) => self.valid_in_outage(&hash).map(Some).ok_or(error),
         }
+    }
+
+    fn remember(&self, hash: Bytes, token: &Token) {
+        let mut last_known = lock(&self.last_known);
+        last_known.retain(|_, known| self.is_current(&known.token));
+        last_known.entry(hash).or_insert_with_key(|hash| {
+            let known = Arc::downgrade(&self.last_known);
+            let watching = forget_when_revoked(self.space.clone(), hash.clone(), known);
+            let watcher = self.space.world().spawn("console token", Box::pin(watching));
+            KnownToken { token: token.clone(), watcher: Some(watcher) }
+        });
+    }
+
+    /// The token with this hash, if it is accepted while the store is away.
+    pub(crate) fn valid_in_outage(&self, hash: &Bytes) -> Option<Token> {
+        let token = lock(&self.last_known).get(hash)?.token.clone();
+        self.is_current(&token).then_some(token)
     }
 
     fn is_current(&self, token: &Token) -> bool {
         self.space.now().0 < token.expires_ms
     }
+}
+
+impl Drop for KnownToken {
+    fn drop(&mut self) {
+        if let Some(watcher) = self.watcher.take() {
+            watcher.abort();
+        }
+    }
+}
+
+async fn stored(space: &Space, hash: &Bytes) -> Result<Option<Token>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let value = snapshot.get(&TOKENS.key(&(hash.clone(),))).await?;
+    Ok(value.map(|value| TOKENS.decode(value.bytes)).transpose()?)
+}
+
+/// Any runtime can revoke a token, and its next check here may come only in an outage.
+async fn forget_when_revoked(space: Space, hash: Bytes, known: Weak<Mutex<KnownTokens>>) {
+    let mut changes = space.watch(TOKENS.range(&()));
+    while until_done(&**space.world(), "console tokens", || stored(&space, &hash)).await.is_some() {
+        changes.changed().await;
+    }
+    if let Some(known) = known.upgrade() {
+        lock(&known).remove(&hash);
+    }
+}
+
+fn lock(known: &Mutex<KnownTokens>) -> MutexGuard<'_, KnownTokens> {
+    known.lock().unwrap_or_else(PoisonError::into_inner)
 }
