@@ -1,6 +1,7 @@
 //! Secret operations shared by HTTP and gRPC: get and bulk get, limited to the secrets that the app may read.
 
 use crate::{Metadata, Secret, SecretStore, api::codes, metrics};
+use outrigger_resources::Configuration;
 use outrigger_server::{Component, Components, Host, components, errors::Fault};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -25,6 +26,19 @@ fn find(all: &Components, name: &str) -> Result<Arc<SecretComponent>, Fault> {
     components::find(all, "secret", name, entries)
 }
 
+/// Vault 1.x redirects `/db` and `team//db` to the path without empty segments, so a denial covers those spellings too.
+fn may_get(configuration: &Configuration, store: &str, name: &str) -> bool {
+    let scope = configuration.secret_scopes.iter().flatten().find(|it| it.store_name == store);
+    let Some(scope) = scope else { return true };
+    let is_same_path = |denied: &String| segments(denied).eq(segments(name));
+    let is_denied = scope.allowed.is_empty() && scope.denied.iter().any(is_same_path);
+    configuration.secret_allowed(store, name) && !is_denied
+}
+
+fn segments(name: &str) -> impl Iterator<Item = &str> {
+    name.split('/').filter(|segment| !segment.is_empty())
+}
+
 /// The secret called `name`, if the app may read it.
 pub(super) async fn get(
     host: &Host,
@@ -34,7 +48,7 @@ pub(super) async fn get(
 ) -> Result<Secret, Fault> {
     let components = host.components.load_full();
     let component = find(&components, store)?;
-    if !host.with_configuration_of(&components, |it| it.secret_allowed(store, name)) {
+    if !host.with_configuration_of(&components, |it| may_get(it, store, name)) {
         let message = format!("access denied by policy to get {name:?} from {store:?}");
         return Err(Fault::new(&codes::SECRET_DENIED, message));
     }
@@ -62,8 +76,29 @@ pub(super) async fn get_bulk(
         let message = format!("could not get secrets from secret store {store}: {error}");
         Fault::new(&codes::SECRET_GET, message)
     })?;
-    host.with_configuration_of(&components, |it| {
-        all.retain(|name, _| it.secret_allowed(store, name))
-    });
+    host.with_configuration_of(&components, |it| all.retain(|name, _| may_get(it, store, name)));
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::may_get;
+    use outrigger_resources::{Action, Configuration, SecretScope};
+
+    #[test]
+    fn extra_slashes_do_not_get_around_a_denial() {
+        let scope = SecretScope {
+            store_name: "vault".to_owned(),
+            default_access: Action::Allow,
+            allowed: Vec::new(),
+            denied: vec!["team/db".to_owned()],
+        };
+        let configuration =
+            Configuration { secret_scopes: Some(vec![scope]), ..Configuration::default() };
+        for name in ["team/db", "/team/db", "team//db", "team/db/"] {
+            assert!(!may_get(&configuration, "vault", name), "{name}");
+            assert!(may_get(&configuration, "other", name), "{name}");
+        }
+        assert!(may_get(&configuration, "vault", "/team/mail"));
+    }
 }
