@@ -248,6 +248,13 @@ fn an_slo_of_an_unknown_app_guards_no_rollout() -> Result<()> {
     });
     assert!(node.get("/v1.0-alpha1/problems")?.text().contains("slo-unknown-app"));
     assert_eq!(start_with_slo_of("shop").status, 200);
+
+    // A retry of the start succeeds, but the running rollout would not watch another SLO.
+    assert_eq!(start_with_slo_of("shop").status, 200);
+    let slo = json!({ "calls": { "app": "shop" }, "target": "99.9%" }).to_string();
+    node.send("PUT", "/v1.0-alpha1/slos/strict", &[], slo.as_bytes())?;
+    let plan = json!({ "version": "v2", "steps": "5%:10m", "slo": "strict" });
+    assert_eq!(node.post("/v1.0-alpha1/rollouts/shop", &plan)?.status, 409);
     Ok(())
 }
 

@@ -226,6 +226,14 @@ fn versions(x: &Exchange<'_>, app: &App, must_be_ready: bool) -> BTreeSet<String
     all.filter(|(_, is_ready)| *is_ready || !must_be_ready).map(|(it, _)| it).collect()
 }
 
+/// Whether starting `plan` is a retry of the start of `running`. One that asks for another SLO is not: nothing would watch that SLO.
+fn repeats(plan: &Rollout, running: &Rollout) -> bool {
+    plan.version == running.version
+        && plan.steps == running.steps
+        && plan.bake_ms == running.bake_ms
+        && (plan.slo.is_none() || plan.slo == running.slo)
+}
+
 async fn start(
     x: &Exchange<'_>,
     request: Request<'_, StartRollout>,
@@ -242,13 +250,7 @@ async fn start(
         unknown_app = outrigger_insight::api::slos::unknown_app_of(x.host, slo).await?;
     }
     change(x, &app, |found, now| match found.map(|(it, _)| it) {
-        Some(it)
-            if it.is_running()
-                && (&it.version, &it.steps, it.bake_ms)
-                    == (&plan.version, &plan.steps, plan.bake_ms) =>
-        {
-            Ok(it.clone())
-        }
+        Some(it) if it.is_running() && repeats(&plan, it) => Ok(it.clone()),
         Some(it) if it.is_running() => Err(conflict(format!(
             "another rollout, of {}, is running: wait for it, or abort it",
             it.version
