@@ -170,6 +170,49 @@ fn an_embedded_counter_from_before_the_key_is_encrypted() -> Result<()> {
 }
 
 #[test]
+fn reencrypt_leaves_the_values_of_other_apps_and_components_alone() -> Result<()> {
+    let server = Redis::start(&[])?;
+    let address = server.address();
+    let new_key = KEY.replace('0', "f");
+    let keys = [("primaryEncryptionKey", &*new_key), ("secondaryEncryptionKey", KEY)];
+    let folder = outrigger_tests::Folder::new("neighbours")?;
+    for (name, prefix, more) in [
+        ("statestore", "appid", &[][..]),
+        ("cards", "appid", &keys[..]),
+        ("bare", "none", &keys[..]),
+    ] {
+        let entries = [&[("redisHost", &*address), ("keyPrefix", prefix)], more].concat();
+        let store = outrigger_tests::components::component(name, "state.redis", "v1", &entries);
+        folder.write(&format!("resources/{name}.yaml"), &store)?;
+    }
+    let entries = [
+        ("billing||invoice", "1", false),
+        ("billing||Account||7||card", THEIRS, true),
+        ("shop||session", "1", false),
+        ("shop||Cart||7||items", "1", false),
+        ("shop||card", THEIRS, true),
+        ("token", "1", true),
+    ];
+    for (key, value, _) in entries {
+        server.cli(&["HSET", key, "data", value, "version", "1"])?;
+    }
+    for name in ["bare", "cards"] {
+        let mut command = Command::new(tools::binary()?);
+        command.args(["state", "reencrypt", name, "--app-id", "shop", "--resources-path"]);
+        command.arg(folder.join("resources")).arg("--data-dir").arg(folder.join("data"));
+        let done = command.args(["--output", "json"]).output()?;
+        let has_twin = name == "cards";
+        ensure!(done.status.success() != has_twin, "{done:?}");
+        let counts: serde_json::Value = serde_json::from_slice(&done.stdout)?;
+        assert_eq!(counts["skipped"], u64::from(has_twin));
+    }
+    for (key, value, is_rewritten) in entries {
+        assert_eq!(server.cli(&["HGET", key, "data"])? != value, is_rewritten, "{key}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_renamed_store_does_not_start_without_its_key() -> Result<()> {
     let server = Redis::start(&[])?;
     let address = server.address();

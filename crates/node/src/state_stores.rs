@@ -102,6 +102,42 @@ impl Node {
         })
     }
 
+    /// The name of another component of the app that has no encryption key, and has the same entries as `store`, which is that of
+    /// the component `name`.
+    pub async fn unencrypted_twin(
+        &self,
+        app: &AppSettings,
+        name: &str,
+        store: &OpenStateStore,
+    ) -> Result<Option<String>, Failure> {
+        // Only in another system can components with different names have the same entries.
+        if !matches!(&store.store, AnyStore::External(system) if system.location().is_some()) {
+            return Ok(None);
+        }
+        let loaded = self.resources.read(&app.resources);
+        let all = loaded.components(&app.id, &app.namespace);
+        let Some(own) = all.iter().find(|it| it.head.name == name) else { return Ok(None) };
+        for other in &all {
+            let has_keys = other.metadata.iter().any(|entry| is_key_setting(&entry.name));
+            if has_keys || !other.type_name.eq_ignore_ascii_case(&own.type_name) {
+                continue;
+            }
+            let open = match Box::pin(self.state_store(app, &other.head.name)).await {
+                Ok(open) => open,
+                // The app's runtime leaves it out too.
+                Err(_) if other.ignore_errors == Some(true) => continue,
+                Err(failure) => {
+                    let why = format!("{} may have the same entries as {name}", other.head.name);
+                    return Err(failure.why(why));
+                }
+            };
+            if open.store.is_same_place(&store.store) && open.prefix == store.prefix {
+                return Ok(Some(other.head.name.clone()));
+            }
+        }
+        Ok(None)
+    }
+
     /// A part of the embedded store for what a command notes between its runs.
     pub fn notes_of_command(&self, name: &str) -> Result<Store, Failure> {
         // No component has a colon in its name.

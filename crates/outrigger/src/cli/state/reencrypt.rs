@@ -77,33 +77,46 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
                 "Sites pass values on. Keep the old key until this has written nothing at every site.",
             );
             finish(&args, &store, read, Arc::clone(&world) as _).await?;
-            return Ok((Counts { read, written }, store.prefix.clone()));
+            return Ok((Counts { read, written, skipped: 0 }, store.prefix.clone(), None));
         }
         let mut all = Counts::default();
-        all_pages(&args, &store, Keys::OfApp, &mut all, &*world).await?;
+        let mut twins = Twins { node, app, is_checked: false, obstacle: None };
+        all_pages(&args, &store, Keys::OfApp, &mut twins, &mut all, &*world).await?;
         if store.has_actors && !store.actor_prefix.starts_with(&store.prefix) {
-            all_pages(&args, &store, Keys::OfActors, &mut all, &*world).await?;
+            all_pages(&args, &store, Keys::OfActors, &mut twins, &mut all, &*world).await?;
         }
         let counters = counters::encrypt_all(name, &store, args.dry_run).await?;
-        all = Counts { read: all.read + counters, written: all.written + counters };
+        all.read += counters;
+        all.written += counters;
         check_outbox(node, app, name, &store).await?;
         finish(&args, &store, all.read, Arc::clone(&world) as _).await?;
-        Ok((all, store.prefix))
+        Ok((all, store.prefix, twins.obstacle))
     });
-    let (Counts { read, written }, prefix) = counted.await?;
+    let (counts, prefix, obstacle) = counted.await?;
+    report(&args, counts, &prefix)?;
+    match obstacle {
+        Some(failure) if counts.skipped > 0 => Err(failure),
+        _ => Ok(ExitCode::SUCCESS),
+    }
+}
+
+fn report(args: &ReencryptArgs, counts: Counts, prefix: &str) -> Result<(), Failure> {
+    let name = &args.name;
+    let Counts { read, written, skipped } = counts;
     if read == 0 && !prefix.is_empty() {
         let what = format!("{name} has no keys that begin with {prefix:?}");
         return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
             .help("give the --app-id, and the --data-dir or --store, that the app's runtime has"));
     }
     let verb = if args.dry_run { "would be written again" } else { "written again" };
+    let left = if skipped > 0 { format!("; {skipped} left unencrypted") } else { String::new() };
     output::done(
         args.output.format(),
-        &format!("{written} of {read} entries {verb} in {name}, under the prefix {prefix:?}"),
+        &format!("{written} of {read} entries {verb} in {name}, under the prefix {prefix:?}{left}"),
         "written",
-        &json!({ "store": name, "prefix": prefix, "read": read, "written": written }),
+        &json!({ "store": name, "prefix": prefix, "read": read, "written": written, "skipped": skipped }),
     );
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Records whether the store is encrypted, now that all its `read` entries are in one form.
@@ -125,6 +138,8 @@ async fn finish(
 struct Counts {
     read: usize,
     written: usize,
+    /// Unencrypted values that may be another component's.
+    skipped: usize,
 }
 
 /// The keys under the app's prefix, or those of its actors, which can have another.
@@ -134,18 +149,59 @@ enum Keys {
     OfActors,
 }
 
+/// The search for a component without encryption keys that has the same entries, and could not read them once they are encrypted.
+struct Twins<'a> {
+    node: &'a Node,
+    app: &'a AppSettings,
+    is_checked: bool,
+    /// Why unencrypted values must stay as they are.
+    obstacle: Option<Failure>,
+}
+
+impl Twins<'_> {
+    /// The first call opens the app's other components.
+    async fn may_exist(&mut self, name: &str, store: &OpenStateStore) -> bool {
+        if !std::mem::replace(&mut self.is_checked, true) {
+            self.obstacle = match Box::pin(self.node.unencrypted_twin(self.app, name, store)).await
+            {
+                Ok(twin) => twin.map(|twin| shared_with(name, &twin)),
+                Err(failure) => Some(failure.help(
+                    "repair that component, or run this with a --resources-path that leaves it out",
+                )),
+            };
+        }
+        self.obstacle.is_some()
+    }
+}
+
+fn shared_with(name: &str, twin: &str) -> Failure {
+    Failure::new("OUTR-0030", Exit::Failed, format!("{name} still has unencrypted values"))
+        .why(format!("they may belong to {twin}, which has the same database and key prefix, and no encryption key"))
+        .help(format!("give {twin} the keys too and run this again, or let the app save the values of {name} again"))
+}
+
+/// Whether `key`, which begins with a prefix of `store`, is the app's. The keys of all apps begin with an empty prefix.
+fn is_of_app(store: &OpenStateStore, key: &str) -> bool {
+    !store.prefix.is_empty()
+        || StoredKey::parse_under("", key).is_some()
+        || store.actor_key(key).is_some()
+}
+
 /// Writes the entries with these `keys` again, and adds them to `all`.
 async fn all_pages(
     args: &ReencryptArgs,
     store: &OpenStateStore,
     keys: Keys,
+    twins: &mut Twins<'_>,
     all: &mut Counts,
     world: &dyn World,
 ) -> Result<(), Failure> {
     let (mut after, mut last_report) = (None, world.mono());
     loop {
-        let (counts, next) = page(args, store, (keys, after.as_deref()), world).await?;
-        *all = Counts { read: all.read + counts.read, written: all.written + counts.written };
+        let (counts, next) = page(args, store, (keys, after.as_deref()), twins, world).await?;
+        all.read += counts.read;
+        all.written += counts.written;
+        all.skipped += counts.skipped;
         if world.mono().since(last_report) >= PROGRESS_EVERY {
             last_report = world.mono();
             output::note(&format!("{} entries read ...", all.read));
@@ -162,27 +218,44 @@ async fn page(
     args: &ReencryptArgs,
     store: &OpenStateStore,
     (keys, after): (Keys, Option<&str>),
+    twins: &mut Twins<'_>,
     world: &dyn World,
 ) -> Result<(Counts, Option<String>), Failure> {
     let name = &args.name;
-    let prefix = if keys == Keys::OfApp { &store.prefix } else { &store.actor_prefix };
+    let prefix = if keys == Keys::OfActors { &store.actor_prefix } else { &store.prefix };
+    let has_foreign_actors = !store.has_actors && matches!(store.store, AnyStore::External(_));
     let mut written = 0;
     for _ in 0..ATTEMPTS_MAX {
         let mut page = list(store, name, prefix, after).await?;
         page.entries.retain(|entry| is_encryptable(StoredKey::parse(&entry.key)));
+        // Another app's value that has the old key would be lost with that key.
+        page.entries.retain(|entry| {
+            is_of_app(store, &entry.key) || store.encryption.needs_secondary(&entry.item.data)
+        });
         // The other keys under that prefix are those of another component.
-        page.entries.retain(|entry| keys == Keys::OfApp || store.actor_key(&entry.key).is_some());
+        page.entries
+            .retain(|entry| keys != Keys::OfActors || store.actor_key(&entry.key).is_some());
         let mut changes = Vec::new();
+        let mut skipped = 0;
         for Listed { key, item } in &page.entries {
             if !store.encryption.is_current(item) {
                 let plain =
                     Listed { key: key.clone(), item: decrypt(store, name, key, item.clone())? };
-                changes.extend(rewrite(&plain, Some(item), world));
+                let is_plain = plain.item.data == item.data;
+                let is_of_actor = store.actor_key(key).is_some();
+                if is_plain && is_of_actor && has_foreign_actors {
+                    continue;
+                }
+                if is_plain && !is_of_actor && twins.may_exist(name, store).await {
+                    skipped += 1;
+                } else {
+                    changes.extend(rewrite(&plain, Some(item), world));
+                }
             }
         }
         // An entry that is written in several attempts counts once.
         let read = page.entries.len();
-        let counts = Counts { read, written: read.min(written + changes.len()) };
+        let counts = Counts { read, written: read.min(written + changes.len()), skipped };
         if args.dry_run || write(store, name, changes.clone(), world).await? {
             return Ok((counts, page.next));
         }

@@ -5,7 +5,7 @@ use futures_util::future::try_join_all;
 use outrigger_command::failure::Failure;
 use outrigger_kernel::Deadline;
 use outrigger_node::state_stores::OpenStateStore;
-use outrigger_state::{AnyStore, ApplyError, Store, Tally};
+use outrigger_state::{AnyStore, ApplyError, Store, StoredKey, Tally};
 
 /// Returns how many counters of the app have needed it.
 pub(super) async fn encrypt_all(
@@ -21,7 +21,7 @@ pub(super) async fn encrypt_all(
     loop {
         let keys = store.counters(name, after.as_deref()).await;
         let mut keys = keys.map_err(|error| failed(name, "read", &error))?;
-        let own = keys.iter().filter(|key| key.starts_with(&open.prefix));
+        let own = keys.iter().filter(|key| StoredKey::parse_under(&open.prefix, key).is_some());
         let all = Vec::from_iter(own.map(|key| encrypt(name, open, store, key, is_dry_run)));
         count += try_join_all(all).await?.into_iter().filter(|was_plain| *was_plain).count();
         after = keys.pop();
