@@ -475,10 +475,13 @@ async fn copies_of_the_tables_repeat_no_revision() -> Result<()> {
     };
     commit().await?;
     copy("public", "dump")?;
+    server.sql(&database, "update dump.outrigger_head set time_ms = time_ms - 3600000")?;
     let mut lost = commit().await?;
     for _ in 0..2 {
-        // Stands for the time that passes before each restore.
-        server.sql(&database, "update dump.outrigger_head set time_ms = time_ms - 2000")?;
+        // Each dump is newer than the one before. The gap grows in steps of about a second.
+        let later =
+            "update dump.outrigger_head set time_ms = time_ms + 60000; select pg_sleep(1.2)";
+        server.sql(&database, later)?;
         copy("dump", "public")?;
         let first = commit().await?;
         ensure!(first > lost, "{first} after {lost}");

@@ -115,7 +115,9 @@ pub(crate) async fn hold(
             world.sleep(HEAD_START).await;
         }
         let is_copy = origin::is_copy(&client).await?;
-        let gap = revision_gap(Wall(unsigned(over.get(1))), Wall(unsigned(over.get(2))));
+        let found =
+            Committed { revision: unsigned(over.get(3)), time: Wall(unsigned(over.get(1))) };
+        let gap = revision_gap(found, Wall(unsigned(over.get(2))));
         let values: [Parameter<'_>; 4] = [
             (&name, Type::TEXT),
             (&timeline, Type::TEXT),
@@ -147,12 +149,12 @@ pub(crate) async fn hold(
     Ok(Held { client, epoch: row.get(0), last, has_long: row.get(3), sequencer })
 }
 
-/// How many revisions a new holder skips if commits may be lost. The gap grows with the age of the data, so a database that is set
-/// back to the same point twice does not continue at the same revision twice.
-fn revision_gap(last_commit: Wall, now: Wall) -> u64 {
+/// How many revisions a new holder skips if commits may be lost. The gap grows with the time, so a database that is set
+/// back twice continues higher the second time.
+fn revision_gap(last: Committed, now: Wall) -> u64 {
     // A store without commits has no age.
-    let time = if last_commit == Wall(0) { now } else { last_commit };
-    let gap = Committed { revision: 0, time }.after_loss(now).revision;
+    let time = if last.time == Wall(0) { now } else { last.time };
+    let gap = Committed { time, ..last }.after_loss(now).revision - last.revision;
     gap - gap % schema::GAP_UNIT
 }
 

@@ -59,9 +59,9 @@ pub(crate) async fn has_table(client: &Client, name: &str) -> Result<bool, Error
 pub(crate) const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
 /// Has a row if the claim is over, which says whether it has expired rather than been released. Then follow the
-/// time of the last commit and the server's time.
+/// time of the last commit, the server's time, and the revision.
 pub(crate) const HAS_EXPIRED: &str = "
-SELECT until_ms > 0, time_ms, (extract(epoch FROM clock_timestamp()) * 1000)::bigint
+SELECT until_ms > 0, time_ms, (extract(epoch FROM clock_timestamp()) * 1000)::bigint, revision
 FROM outrigger_head WHERE until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint FOR UPDATE";
 
 /// Claims the database. After a timeline change or in a copy (`$4`), which may have lost commits, revisions skip far beyond all

@@ -180,14 +180,18 @@ impl Committed {
     /// Where a store continues `now` whose commits after this one may be lost. Clients have seen their revisions as fencing tokens
     /// and etags, and would reject a smaller new token, or mistake a new etag for an old one.
     ///
-    /// Besides [`limits::REVISIONS_SKIPPED`], it skips a million for each second since this commit. So it is also ahead of a store that
-    /// has continued from the same data earlier, and stays within JavaScript's safe integers for two centuries.
+    /// Besides [`limits::REVISIONS_SKIPPED`], it skips a million for each second since this commit, and reaches at least a
+    /// million for each second since 2026. So it is also ahead of a store that has continued earlier, from this commit or from
+    /// another, and stays within JavaScript's safe integers for two centuries.
     #[must_use]
     pub fn after_loss(self, now: Wall) -> Self {
         /// Bounds the effect of a clock that is far off.
         const AGE_MS_MAX: u64 = 1 << 41;
-        let age_ms = now.0.saturating_sub(self.time.0).min(AGE_MS_MAX);
-        Self { revision: self.revision + limits::REVISIONS_SKIPPED + age_ms * 1_000, ..self }
+        /// 2026-01-01, which is before the first commit of any store.
+        const ORIGIN: Wall = Wall(1_767_225_600_000);
+        let since = |time: Wall| now.0.saturating_sub(time.0).min(AGE_MS_MAX) * 1_000;
+        let reached = (self.revision + since(self.time)).max(since(ORIGIN));
+        Self { revision: reached + limits::REVISIONS_SKIPPED, ..self }
     }
 
     /// The stamp of the transaction's `index`-th [`Write::PutStamped`], from 0.
