@@ -15,7 +15,6 @@ use crate::{
 use outrigger_kernel::{Wall, World, disk::Disk};
 use outrigger_keyspace::{Committed, Direction, KeyRange, KeySpace, Level};
 use std::{
-    collections::BTreeSet,
     iter,
     path::{Path, PathBuf},
     sync::Arc,
@@ -123,12 +122,7 @@ impl Backup {
     /// The first that is missing.
     pub fn check_files(&self) -> Result<(), BackupError> {
         let manifest = self.manifest()?;
-        let names =
-            BTreeSet::from_iter(self.disk.list().map_err(|error| BackupError::io("*", error))?);
-        match restore::choose(&manifest.parts, Goal::Latest)?
-            .iter()
-            .find(|part| !names.contains(&part.name))
-        {
+        match take::deleted_part(&manifest, &*self.disk)? {
             Some(part) => Err(BackupError::Damaged {
                 file: part.name.clone(),
                 reason: "it has been deleted".to_owned(),

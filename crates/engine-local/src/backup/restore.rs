@@ -32,7 +32,7 @@ pub enum Goal {
     Latest,
     /// The last commit up to this revision.
     Revision(u64),
-    /// The last commit up to this time.
+    /// The last commit up to this time that the backup holds.
     Time(Wall),
 }
 
@@ -164,17 +164,10 @@ pub(super) fn choose(parts: &[Part], goal: Goal) -> Result<&[Part], BackupError>
     });
     let Some(first) = first else { return Err(not_held(parts, goal)) };
     let length = 1 + parts[first + 1..].iter().take_while(|part| !starts(part)).count();
-    let (chain, later) = parts[first..].split_at(length);
+    let chain = &parts[first..first + length];
     let end = chain.last().map_or(0, |part| part.last.revision);
-    let reached = match goal {
-        Goal::Latest => true,
-        Goal::Revision(revision) => revision <= end,
-        // The commits between two chains are unknown.
-        Goal::Time(time) => {
-            later.is_empty() || chain.last().is_some_and(|part| time <= part.last.time)
-        }
-    };
-    if !reached {
+    // A time between two chains gets the end of the earlier one, which is the closest that any backup comes.
+    if matches!(goal, Goal::Revision(revision) if revision > end) {
         return Err(not_held(parts, goal));
     }
     // Later parts are not read, so their damage does not matter.

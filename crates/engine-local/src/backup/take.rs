@@ -1,9 +1,10 @@
 //! Taking a backup: the first one is full, later ones are incremental.
 
 use super::{
-    BackupError,
+    BackupError, Goal,
     manifest::{BackupManifest, FILE, Part, PartKind},
     part::PartWriter,
+    restore::choose,
 };
 use crate::{
     OpenError,
@@ -16,7 +17,7 @@ use crate::{
 use bytes::{BufMut, Bytes};
 use outrigger_kernel::disk::Disk;
 use outrigger_keyspace::{Committed, Direction, KeyRange, ReadError, Value, sequencer::Plan};
-use std::{fs, io, iter, path::Path, sync::Arc};
+use std::{collections::BTreeSet, fs, io, iter, path::Path, sync::Arc};
 
 /// The view and log history that a backup copies.
 pub(crate) struct Source {
@@ -131,18 +132,27 @@ pub(super) fn extend(
     }
     let ordinal = manifest.parts.len() + 1;
     let increment = match manifest.parts.last() {
-        Some(last) => increment(last, ordinal)?,
-        None => None,
+        Some(last) if deleted_part(&manifest, disk)?.is_none() => increment(last, ordinal)?,
+        _ => None,
     };
     let part = match increment {
         Some(Increment::Nothing(last)) => return Ok(BackupUpdate { manifest: None, last }),
         Some(Increment::Part(part)) => part,
-        // The first backup, or the log since the last one is gone.
+        // The first backup, or an earlier part or the log since the last one is gone.
         None => full(ordinal)?,
     };
     let last = part.last;
     manifest.parts.push(part);
     Ok(BackupUpdate { manifest: Some(manifest), last })
+}
+
+/// The first part that a restore of the latest commit needs, and that `disk` no longer has.
+pub(super) fn deleted_part<'a>(
+    manifest: &'a BackupManifest,
+    disk: &dyn Disk,
+) -> Result<Option<&'a Part>, BackupError> {
+    let names = BTreeSet::from_iter(disk.list().map_err(|error| BackupError::io("*", error))?);
+    Ok(choose(&manifest.parts, Goal::Latest)?.iter().find(|part| !names.contains(&part.name)))
 }
 
 pub(super) enum Increment {

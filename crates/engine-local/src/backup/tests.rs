@@ -200,6 +200,56 @@ async fn a_second_restore_of_one_backup_continues_above_the_first() {
 }
 
 #[tokio::test]
+async fn a_second_restore_to_a_later_point_continues_above_the_first() {
+    const DAY_MS: u64 = 86_400_000;
+    let mut fixture = Fixture::new();
+    fixture.clock.advance_ms(DAY_MS);
+    let early = write(&fixture.engine, vec![put("a", "1")]).await.unwrap();
+    fixture.take().await.unwrap();
+    fixture.clock.advance_ms(DAY_MS);
+    write(&fixture.engine, vec![put("a", "2")]).await.unwrap();
+    fixture.take().await.unwrap();
+    let first = fixture.restored(Goal::Revision(early.revision)).await;
+    let issued = write(&first, vec![put("a", "3")]).await.unwrap();
+    fixture.clock.advance_ms(1_000);
+    let second = fixture.restored(Goal::Latest).await;
+    assert!(write(&second, vec![put("a", "4")]).await.unwrap().revision > issued.revision);
+}
+
+#[tokio::test]
+async fn a_full_backup_is_taken_when_an_earlier_file_was_deleted() {
+    let mut fixture = Fixture::new();
+    write(&fixture.engine, vec![put("a", "1")]).await.unwrap();
+    fixture.take().await.unwrap();
+    fs::remove_file(fixture.backup().join("rows-000001")).unwrap();
+    for key in ["b", "c"] {
+        write(&fixture.engine, vec![put(key, "2")]).await.unwrap();
+        fixture.take().await.unwrap();
+    }
+    assert_eq!(Vec::from_iter(fixture.files().keys()), ["BACKUP", "plans-000003", "rows-000002"]);
+    let copy = fixture.restored(Goal::Latest).await;
+    assert_eq!(all(&copy).await, all(&fixture.engine).await);
+}
+
+#[tokio::test]
+async fn a_time_between_two_full_backups_restores_the_earlier_one() {
+    let mut fixture = Fixture::new();
+    let first = write(&fixture.engine, vec![put("a", "1")]).await.unwrap();
+    fixture.take().await.unwrap();
+    // While its file is away, the next backup is a full one.
+    let file = fixture.backup().join("rows-000001");
+    let aside = fixture.folder.path().join("aside");
+    fs::rename(&file, &aside).unwrap();
+    fixture.clock.advance_ms(10);
+    write(&fixture.engine, vec![put("a", "2")]).await.unwrap();
+    fixture.take().await.unwrap();
+    fs::rename(&aside, &file).unwrap();
+    assert!(fixture.files().contains_key("rows-000002"));
+    let between = Goal::Time(first.time.plus(Duration::from_millis(5)));
+    assert_eq!(fixture.restore(between).unwrap().1.last, first);
+}
+
+#[tokio::test]
 async fn every_flipped_byte_of_a_backup_is_found() {
     let mut fixture = Fixture::new();
     write(&fixture.engine, vec![put("a", "1"), put("b", "two")]).await.unwrap();
