@@ -1,9 +1,9 @@
 //! Archives in a folder.
 
-use crate::{Archive, Client, Keys, payloads};
+use crate::{Archive, Client, Keys, payloads, transfer::pause_after};
 use outrigger_kernel::Wall;
 use outrigger_sim::SimWorld;
-use std::{fs, iter, path::Path};
+use std::{fs, iter, path::Path, time::Duration};
 
 async fn in_folder(test: fn(&Path, &dyn Fn(Keys) -> Archive)) {
     let client = Client::new(iter::empty(), SimWorld::new(1), Default::default());
@@ -22,6 +22,12 @@ async fn an_archive_belongs_to_one_store() {
         archive.begin(1, 2, Wall(2)).unwrap();
     })
     .await;
+}
+
+#[test]
+fn the_pause_after_a_slow_part_does_not_outlast_the_snapshot() {
+    assert_eq!(pause_after(Duration::from_millis(50)), Duration::from_secs(1));
+    assert!(pause_after(Duration::from_secs(4)) < Duration::from_secs(30));
 }
 
 #[cfg(feature = "age")]

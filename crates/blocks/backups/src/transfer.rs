@@ -5,12 +5,17 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use object_store::{MultipartUpload, ObjectStoreExt, path::Path};
 use outrigger_kernel::Mono;
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::{
+    io::{self, Read, Seek, SeekFrom, Write},
+    time::Duration,
+};
 
 /// S3 allows 10,000 parts, so an object has 156 GiB at most.
 pub(crate) const PART_BYTES: usize = if cfg!(test) { 100_000 } else { 16 << 20 };
 /// A paced upload pauses for this multiple of the time that a part took to produce.
 const PAUSE_FACTOR: u32 = 20;
+/// The snapshot of PostgreSQL or of another process ends after a minute without a read, which also has to cover the upload.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
 const AGE_MAGIC: &[u8] = b"age-encryption.org/";
 
 /// The plain bytes of an object.
@@ -48,7 +53,7 @@ impl Upload {
         let Archive { client, objects, is_paced, .. } = &self.archive;
         if *is_paced {
             let took = client.world.mono().since(self.part_began);
-            client.wait(client.world.sleep(took * PAUSE_FACTOR).map(Ok))?;
+            client.wait(client.world.sleep(pause_after(took)).map(Ok))?;
         }
         let parts = match &mut self.parts {
             Some(parts) => parts,
@@ -59,6 +64,11 @@ impl Upload {
         self.part_began = client.world.mono();
         Ok(())
     }
+}
+
+/// The pause of a paced upload after a part that `took` this long to produce.
+pub(crate) fn pause_after(took: Duration) -> Duration {
+    (took * PAUSE_FACTOR).min(PAUSE_MAX)
 }
 
 impl Write for Upload {
