@@ -5,13 +5,12 @@ from io import BytesIO
 from typing import Annotated
 
 import pytest
-from fastapi import BackgroundTasks, Depends, FastAPI, HTTPException, Response, UploadFile
+from fastapi import BackgroundTasks, Depends, FastAPI, HTTPException, Request, Response, UploadFile
 from fastapi.testclient import TestClient
+from starlette.datastructures import FormData
 
-from outrigger import AsyncTransaction, Event, Rejected, Transaction, serving
+from outrigger import AsyncTransaction, Event, Rejected, Transaction
 from outrigger.fastapi import Outrigger
-from outrigger.fastapi._effects import Effects
-from outrigger.fastapi._once import EFFECTS_PARAMETER
 from outrigger.testing import Runtime
 
 pytestmark = pytest.mark.outrigger(stubs=["shop"])
@@ -49,17 +48,21 @@ def test_each_attempt_gets_the_original_body(app: FastAPI, outrigger: Outrigger)
     assert seen == [6, 6]
 
 
-def test_each_attempt_reads_the_whole_upload(outrigger: Outrigger) -> None:
+def test_each_attempt_reads_the_whole_upload(app: FastAPI, outrigger: Outrigger) -> None:
+    def parsed(request: Request) -> UploadFile:
+        # As FastAPI would, which needs a further package to parse a form.
+        upload = UploadFile(BytesIO(b"1990 cents"))
+        request._form = FormData(invoice=upload)
+        return upload
+
+    @app.post("/attach")
     @outrigger.once
-    def attach(upload: UploadFile, tx: Transaction) -> None:
+    def attach(upload: Annotated[UploadFile, Depends(parsed)], tx: Transaction) -> None:
         if tx.get("invoice") is None:
             outrigger.client.state.put("invoice", "a conflict")
         tx.put("invoice", upload.file.read().decode())
 
-    # Called as FastAPI would, which needs a further package to parse a form.
-    effects = {EFFECTS_PARAMETER: Effects(BackgroundTasks(), Response())}
-    with serving(INBOX_ID):
-        attach(upload=UploadFile(BytesIO(b"1990 cents")), **effects)
+    TestClient(app).post("/attach", headers=INBOX_ID)
     assert outrigger.client.state.get("invoice") == "1990 cents"
 
 

@@ -18,6 +18,9 @@ const DEFAULT_BODY_LIMIT = "16mb";
 const NEEDS_KEY =
   "send this request through the runtime with the header Idempotency-Key, and switch idempotency " +
   "keys on for this app (spec.idempotency in its Configuration, or --idempotency-keys)";
+const INTERCEPTED =
+  "another handler has responded to an event at %s, which will not be delivered again. If that " +
+  "is not intended, subscribe before you add a catch-all or 404 handler";
 
 export interface ServiceOptions {
   /** By default a client for the runtime in the environment. */
@@ -47,6 +50,9 @@ export class Service {
   readonly #onError: NonNullable<ServiceOptions["onError"]>;
   /** By route. */
   readonly #subscriptions = new Map<string, object>();
+  /** The events that have reached their handlers. */
+  readonly #delivered = new WeakSet<Request>();
+  readonly #warnedRoutes = new Set<string>();
 
   constructor(
     private readonly app: Express,
@@ -56,6 +62,11 @@ export class Service {
     this.#onError = options.onError ?? logError;
     if (process.env.APP_API_TOKEN) app.use(checkToken(process.env.APP_API_TOKEN));
     app.use(passContext, parseBody(options.bodyLimit ?? DEFAULT_BODY_LIMIT));
+    app.use((request, response, next) => {
+      const isEvent = request.method === "POST" && this.#subscriptions.has(request.path);
+      if (isEvent) this.#warnIfIntercepted(request, response);
+      next();
+    });
     app.get("/dapr/subscribe", (_request, response) => {
       sendJson(response, [...this.#subscriptions.values()]);
     });
@@ -138,6 +149,7 @@ export class Service {
     this.#subscriptions.set(route, { pubsubname: pubsub, topic, route, deadLetterTopic });
     const deliveries = new Deliveries(this.client, pubsub, topic);
     this.app.post(route, async (request, response) => {
+      this.#delivered.add(request);
       try {
         sendJson(response, { status: await deliver(deliveries, request.body as CloudEvent<T>) });
       } catch (error) {
@@ -145,6 +157,17 @@ export class Service {
         sendError(response, 500, String(error));
         this.#onError(error, request);
       }
+    });
+  }
+
+  /** Only warns, since a catch-all looks the same as middleware that filters events on purpose. */
+  #warnIfIntercepted(request: Request, response: Response): void {
+    const route = request.path;
+    response.once("finish", () => {
+      const isFinal = response.statusCode < 300 || response.statusCode === 404;
+      if (!isFinal || this.#delivered.has(request) || this.#warnedRoutes.has(route)) return;
+      this.#warnedRoutes.add(route);
+      console.warn(INTERCEPTED, route);
     });
   }
 

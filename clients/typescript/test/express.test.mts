@@ -53,6 +53,25 @@ test("a rejected event is dropped, and the log says why", (t) =>
     assert.deepEqual(warn.mock.calls[0]?.arguments.slice(1), ["1", "a/:b", "no"]);
   })());
 
+test("middleware may respond to events, with one warning", async (t) => {
+  const warn = t.mock.method(console, "warn", () => undefined);
+  for (const status of [200, 204, 404]) {
+    warn.mock.resetCalls();
+    const app = express();
+    const service = new Service(app);
+    app.use((_request, response) => response.sendStatus(status));
+    service.subscribe("orders", () => Promise.resolve());
+    await serving(service, async (url) => {
+      const [{ route }] = (await (await fetch(`${url}/dapr/subscribe`)).json()) as [
+        { route: string },
+      ];
+      for (const path of [route, route, "/other"])
+        assert.equal((await post(url + path, "{}")).status, status);
+    });
+    assert.equal(warn.mock.callCount(), 1);
+  }
+});
+
 test("a body that express.json has rounded reaches no handler", async () => {
   const errors: unknown[] = [];
   const service = new Service(express().use(express.json()), { onError: (it) => errors.push(it) });

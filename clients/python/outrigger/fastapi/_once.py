@@ -10,7 +10,6 @@ from typing import Any, get_args
 
 from fastapi.params import Depends
 from pydantic import BaseModel
-from starlette.datastructures import UploadFile
 from starlette.exceptions import HTTPException
 
 from outrigger import AsyncClient, AsyncTransaction, Client, Rejected, Transaction
@@ -96,11 +95,9 @@ def _is_dependency(parameter: inspect.Parameter) -> bool:
 
 
 def _copy(value: Any) -> Any:
-    """Copies or rewinds input, so that an attempt does not see what an earlier one did to it."""
+    """Copies parsed input, so that an attempt does not see what an earlier one did to it."""
     if isinstance(value, list):
         return [_copy(item) for item in value]
-    if isinstance(value, UploadFile):
-        value.file.seek(0)
     is_data = isinstance(value, (BaseModel, dict, set)) or is_dataclass(value)
     return deepcopy(value) if is_data else value
 
