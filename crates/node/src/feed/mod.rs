@@ -25,6 +25,7 @@ use crate::{
     sidecar,
 };
 use outrigger_command::failure::{Exit, Failure};
+use outrigger_connectors::pluggable::companion::HOW_TO_INSTALL;
 use outrigger_kubernetes::feed::{self, Report, SECRET_STORE, Set, Version};
 use outrigger_resources::{
     Body, Component, Configuration, Issue, NamedValue, Origin, Severity, ValueSource,
@@ -265,11 +266,14 @@ impl Feed {
         let issue = failure.into_issue(&Origin::file(&self.settings.folder));
         let cause =
             if OBJECTIONS.contains(&issue.code) { Cause::Objection } else { Cause::Failure };
-        Rejection {
-            key,
-            cause,
-            reason: format!("{} ({})", self.redact(&issue.message), issue.code),
-        }
+        // The remedies of other failures speak of files.
+        let applies_here = issue.code == LEFT_BEHIND || issue.remedy == HOW_TO_INSTALL;
+        let text = if applies_here && !issue.remedy.is_empty() {
+            format!("{}; {}", issue.message, issue.remedy)
+        } else {
+            issue.message
+        };
+        Rejection { key, cause, reason: format!("{} ({})", self.redact(&text), issue.code) }
     }
 
     /// Tells the controller what has become of `received`.

@@ -29,6 +29,8 @@ pub(crate) struct Plan {
     refused: Vec<(Change, Rejection)>,
     /// The attempts that have failed since anything has changed.
     failed: Vec<Vec<Change>>,
+    /// The best changes of all resources, when these last failed together.
+    refused_together: Vec<Change>,
 }
 
 impl Plan {
@@ -54,14 +56,17 @@ impl Plan {
                 .filter_map(|all| all.iter().find(|it| self.reason(it).is_none()))
                 .cloned(),
         );
-        let best = Vec::from_iter(wanted.iter().filter_map(|all| all.first()).cloned());
+        let best = self.best();
         let alone = new.clone().into_iter().chain(wanted.concat()).map(|change| vec![change]);
         [new, best].into_iter().chain(alone).find(|it| !it.is_empty() && !self.failed.contains(it))
     }
 
-    /// Whether all that is left to try has been refused before.
+    /// Whether all that is left to try has been refused before, both alone and together. The halves of a rename pass only together.
     pub(crate) fn is_settled(&self) -> bool {
-        self.wanted().iter().flatten().all(|it| self.reason(it).is_some())
+        let best = self.best();
+        let is_tried_together =
+            best.len() < 2 || self.failed.contains(&best) || best == self.refused_together;
+        is_tried_together && self.wanted().iter().flatten().all(|it| self.reason(it).is_some())
     }
 
     /// The keys of the resources that have yet to change.
@@ -89,6 +94,9 @@ impl Plan {
     /// Returns the key of the change that is to blame, if that or the reason is news.
     pub(crate) fn fail(&mut self, changes: &[Change], rejection: &Rejection) -> Option<String> {
         self.failed.push(changes.to_vec());
+        if changes == self.best() {
+            self.refused_together = changes.to_vec();
+        }
         let blamed = changes
             .iter()
             .find(|it| changes.len() == 1 || rejection.key.as_ref() == Some(&it.key))?;
@@ -148,6 +156,11 @@ impl Plan {
 
     fn reason(&self, change: &Change) -> Option<&Rejection> {
         self.refused.iter().find(|(it, _)| it == change).map(|(_, reason)| reason)
+    }
+
+    /// The best change of each resource.
+    fn best(&self) -> Vec<Change> {
+        self.wanted().into_iter().filter_map(|all| all.into_iter().next()).collect()
     }
 
     /// For each resource, the changes that would be an improvement, the best first.

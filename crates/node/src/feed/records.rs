@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | work in an outbox or a write queue | must pass it on | a pod that had that queue has [handed it over](crate::reload::handover) |
 //! | the name of the actors' store | must give it to actors | an operator allows leftovers |
-//! | the first name of a saga | must not contradict it | the Sagas are corrected |
+//! | the names and consumer groups of sagas | must not skip or repeat their events | the Sagas are corrected |
 //! | the name of a replaced default component | does not get that default | an operator allows leftovers |
 //!
 //! The records also hold for an app that seems stopped, since a silent pod may still run.
@@ -15,13 +15,16 @@ use super::{
     siblings::{Question, Siblings},
 };
 use crate::{
-    Node, components::backend::Backend, leftovers::LEFT_BEHIND, resources::DEFAULTS,
+    Node,
+    components::backend::Backend,
+    leftovers::{LEFT_BEHIND, renamed_sagas},
+    resources::DEFAULTS,
     settings::app::AppSettings,
 };
 use outrigger_actors::api::{forget_store, recorded_store};
+use outrigger_command::failure::Failure;
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::Space;
-use outrigger_sagas::api::renamed_triggers::find_conflict;
 use outrigger_server::{Components, storage_name};
 use outrigger_state::api::{
     factory::actor_store::among,
@@ -30,7 +33,8 @@ use outrigger_state::api::{
 use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
 const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
-pub(super) const ALLOW_LEFTOVERS: &str = "dapr.io/env: OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS=true";
+const NO_RESPONSE: &str = "the store does not respond";
+pub(crate) const ALLOW_LEFTOVERS: &str = "dapr.io/env: OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS=true";
 
 /// The records of one app. An error of a method means that the store is away, and is no fault of any resource.
 pub(crate) struct Records<'a> {
@@ -98,27 +102,44 @@ impl<'a> Records<'a> {
         {
             return Ok(Verdict::Refused(objection));
         }
-        if let Some(space) = &self.space
-            && let Some(conflict) =
-                self.ask(find_conflict(space, &self.storage_name, components)).await?
-        {
-            let reason = format!("{conflict} ({LEFT_BEHIND})");
-            return Ok(Verdict::Refused(Rejection { key: None, reason, cause: Cause::Objection }));
-        }
         let mut unserved = self.unserved(components).await?;
         let released = self.history().await?.released;
-        unserved.retain(|it| !released.contains(&it.id) && !excused(&it.name));
+        unserved.retain(|it| !excused(&it.name));
         for UnservedQueue { id, name, content, .. } in unserved {
-            let question = Question::MayLeave { name: name.clone(), id: id.clone() };
-            if siblings.ask(&question).await != Some(true) {
+            let may_leave = if released.contains(&id) {
+                // Pods without hot reload go on filling a queue that has been released for them.
+                siblings.ask(&Question::HasWork { name: name.clone(), id }).await == Some(false)
+            } else {
+                drained.push(id.clone());
+                siblings.ask(&Question::MayLeave { name: name.clone(), id }).await == Some(true)
+            };
+            if !may_leave {
                 let reason = format!(
                     "{content} may wait in {name}, and these resources would leave them behind; let a pod with the former resources pass them on; to give them up, scale the app to zero and start it once with {ALLOW_LEFTOVERS} ({LEFT_BEHIND})"
                 );
                 return Ok(Verdict::Refused(Rejection::objection(&component_key(&name), reason)));
             }
-            drained.push(id);
         }
         Ok(Verdict::Allowed { drained })
+    }
+
+    /// Why a new pod must not run the sagas of `components`, if it must not.
+    pub(super) async fn refusal_of_sagas(
+        &self,
+        components: &Components,
+        siblings: &Siblings<'_>,
+    ) -> Result<Option<Failure>, Rejection> {
+        if self.node.settings.allows_leftovers {
+            return Ok(None);
+        }
+        let app = renamed_sagas::App {
+            id: &self.app.id,
+            storage_name: self.storage_name.clone(),
+            loaded: &[],
+            has_siblings: !siblings.is_empty(),
+        };
+        let asking = renamed_sagas::verdict(self.node, &app, components, RESPONSE_WITHIN);
+        Box::pin(asking).await.map(Result::err).ok_or_else(|| unchecked(NO_RESPONSE))
     }
 
     /// Records that the app goes on without the queues with these ids.
@@ -200,14 +221,14 @@ impl<'a> Records<'a> {
     ) -> Result<T, Rejection> {
         let world = &*self.node.world;
         let deadline = Deadline::after(world, RESPONSE_WITHIN);
-        let why = match within(world, deadline, Box::pin(request)).await {
-            Ok(Ok(response)) => return Ok(response),
-            Ok(Err(fault)) => fault.to_string(),
-            Err(_) => "the store does not respond".to_owned(),
-        };
-        let reason = format!("cannot check where the app has its data: {why}");
-        Err(Rejection { key: None, reason, cause: Cause::Failure })
+        let response = within(world, deadline, Box::pin(request)).await;
+        response.map_err(|_| unchecked(NO_RESPONSE))?.map_err(unchecked)
     }
+}
+
+fn unchecked(why: impl Display) -> Rejection {
+    let reason = format!("cannot check where the app has its data: {why}");
+    Rejection { key: None, reason, cause: Cause::Failure }
 }
 
 /// The name of the store that `components` give to actors, if it exists.

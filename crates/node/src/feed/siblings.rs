@@ -43,6 +43,8 @@ pub(super) enum Question {
     WorksOtherwise { name: String, salt: u64, digest: Vec<u8> },
     /// Would this queue be handed over now, if hot reload were not off?
     MayLeave { name: String, id: String },
+    /// Would it be held back by work that waits in it?
+    HasWork { name: String, id: String },
 }
 
 impl Question {
@@ -136,6 +138,11 @@ pub(crate) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, 
 }
 
 async fn respond(node: &Node, feed: &Feed, components: &Components, question: Question) -> bool {
+    let keeps_queue = |id: &str| {
+        let space = node.engines.space(Backend::Engine);
+        feed.ignores_changes.load(Relaxed)
+            && space.is_ok_and(|it| queues(&it, components).contains(id))
+    };
     match question {
         Question::WorksOtherwise { name, salt, digest } => {
             let own = feed.in_force(&component_key(&name));
@@ -144,10 +151,10 @@ async fn respond(node: &Node, feed: &Feed, components: &Components, question: Qu
                 && ping(&*node.world, components.probes.get(&name)).await.is_ok()
         }
         Question::MayLeave { name, id } => {
-            let space = node.engines.space(Backend::Engine).ok();
-            feed.ignores_changes.load(Relaxed)
-                && space.is_some_and(|it| queues(&it, components).contains(&id))
-                && is_drained(node, components, &name).await
+            keeps_queue(&id) && is_drained(node, components, &name).await
+        }
+        Question::HasWork { name, id } => {
+            keeps_queue(&id) && !is_drained(node, components, &name).await
         }
     }
 }

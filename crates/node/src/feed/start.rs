@@ -132,6 +132,9 @@ impl Starter<'_> {
                     Err(rejection) => break 'trial rejection,
                 };
                 let components = &built.components;
+                if let Some(refusal) = records.refusal_of_sagas(components, &siblings).await? {
+                    break 'trial self.feed.rejection(refusal);
+                }
                 // Calls to a component that is left out fail, so nothing overtakes its work.
                 let excused = |name: &str| {
                     choice.is_left_out(name) || is_revoked(name, components, &staged.loaded)

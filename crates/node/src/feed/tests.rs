@@ -3,7 +3,7 @@
 mod queues;
 mod servers;
 
-use super::{Feed, component_key, records::Records};
+use super::{Feed, Received, Rejection, component_key, plan::Plan, records::Records};
 use crate::{
     Node,
     check::{Subject, check},
@@ -121,6 +121,19 @@ impl Pod {
             }
         };
         within(world, Deadline::after(world, PATIENCE), waiting).await.unwrap();
+    }
+
+    /// Waits until new pods can find this one, which must be the first to register.
+    #[cfg(feature = "redis")]
+    async fn register(&self) {
+        self.node.join_registry().await;
+        let sidecar = Arc::clone(&self.node.sidecars()[0]);
+        let world = &*self.node.world;
+        let deadline = Deadline::after(world, PATIENCE);
+        while Records::of(&self.node, sidecar.settings()).siblings().await.unwrap().is_empty() {
+            assert!(!deadline.expired(world.mono()));
+            world.sleep(Duration::from_millis(5)).await;
+        }
     }
 
     fn components(&self) -> Vec<String> {
@@ -388,11 +401,50 @@ async fn a_second_name_of_a_saga_waits_until_the_first_is_deleted_or_they_divide
     assert_eq!(pod.send(&[&broker, &old, &renamed]).await.objections, ["Saga/renamed"]);
     let mut new = Pod::among(folder.path(), "new", &[]);
     assert!(new.send(&[&broker, &old, &renamed]).await.waits.unwrap().contains("same steps"));
-    assert!(refused(&pod.send(&[&broker, &renamed]).await).is_empty());
-    assert_eq!(pod.sagas(), ["renamed"]);
+    // A slow store postpones a rename.
+    pod.send(&[&broker, &renamed]).await;
+    pod.until(|| pod.sagas() == ["renamed"]).await;
 
     pod.send(&[&broker, &renamed, &saga("upper", 1, HIGH)]).await;
     assert_eq!(pod.sagas(), ["renamed", "upper"]);
+}
+
+#[test]
+fn changes_that_fail_alone_are_not_reported_before_they_were_tried_together() {
+    let received = |names: &[&str]| {
+        let offers =
+            names.iter().map(|name| saga(name, 1, "true")).map(|it| (it.item.key.clone(), it));
+        let set = Set { revision: 1, offers: offers.collect(), defaults: Vec::new() };
+        Some(Arc::new(Received { connection: 0, set }))
+    };
+    let fail_next = |plan: &mut Plan| {
+        let attempt = plan.next_attempt().unwrap();
+        plan.fail(&attempt, &Rejection::of("Saga/other", "no"));
+        (attempt.len(), plan.is_settled())
+    };
+    let mut plan = Plan::default();
+    plan.aim_at(received(&["a"]));
+    assert_eq!(fail_next(&mut plan), (1, true));
+    plan.aim_at(received(&["a", "b"]));
+    assert_eq!(fail_next(&mut plan), (1, false));
+    assert_eq!(fail_next(&mut plan), (2, true));
+    plan.aim_at(received(&["a", "b"]));
+    assert!(plan.is_settled(), "a retry delays no report");
+}
+
+#[tokio::test]
+async fn a_new_pod_waits_while_a_renamed_saga_would_leave_its_group() {
+    let folder = tempfile::tempdir().unwrap();
+    let broker = component("pubsub", &[(1, &json!({ "type": "pubsub.outrigger" }))]);
+    let mut first = Pod::among(folder.path(), "first", &[]);
+    first.send(&[&broker, &saga("old", 1, "true")]).await;
+    first.until_rename_is_recognised().await;
+
+    let mut new = Pod::among(folder.path(), "new", &[("OUTRIGGER__RESOURCES__STRICT", "true")]);
+    let edited = saga("renamed", 1, "event.data.order > 1");
+    let reason = new.send(&[&broker, &edited]).await.waits.unwrap();
+    assert!(reason.contains("renamed: {old: NAME}"), "{reason}");
+    assert_eq!(new.send(&[&broker, &saga("renamed", 2, "true")]).await.waits, None);
 }
 
 #[tokio::test]

@@ -1,14 +1,29 @@
 //! Refuses a start or a reload that renames a saga, if its trigger would skip or repeat events.
 
 use super::{FIRST_SEARCH, LEFT_BEHIND, runs_elsewhere};
-use crate::{Node, check::Strictness, components::backend::Backend, reload::handover::POSTPONED};
+use crate::{
+    Node, check::Strictness, components::backend::Backend, feed::records::ALLOW_LEFTOVERS,
+    reload::handover::POSTPONED,
+};
 use futures_util::future::try_join;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_events::api::PubsubComponent;
 use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::Space;
 use outrigger_resources::saga::{Trigger, WorkflowResource};
 use outrigger_sagas::api::renamed_triggers::{self, Hazard, RenamedTrigger};
 use outrigger_server::{Components, Host};
+use std::time::Duration;
+
+/// The app whose sagas are checked.
+pub(crate) struct App<'a> {
+    pub(crate) id: &'a str,
+    pub(crate) storage_name: String,
+    /// The sagas that this process runs already.
+    pub(crate) loaded: &'a [WorkflowResource],
+    /// Whether other pods are registered. They count even if they are silent, since a waiting pod asks again and again.
+    pub(crate) has_siblings: bool,
+}
 
 /// A store that is down does not stop a start.
 pub(super) async fn refuse_start(
@@ -16,7 +31,17 @@ pub(super) async fn refuse_start(
     host: &Host,
     components: &Components,
 ) -> Result<(), Failure> {
-    verdict(node, host, components).await.unwrap_or(Ok(()))
+    // A pod has chosen its resources by the same verdict.
+    if node.feed().is_some() {
+        return Ok(());
+    }
+    let app = App {
+        id: &host.app_id,
+        storage_name: host.storage_name(),
+        loaded: &[],
+        has_siblings: false,
+    };
+    verdict(node, &app, components, FIRST_SEARCH).await.unwrap_or(Ok(()))
 }
 
 pub(crate) async fn refuse_reload(
@@ -35,7 +60,13 @@ pub(crate) async fn refuse_reload(
     if new.workflows.iter().all(is_unchanged) {
         return Ok(());
     }
-    match verdict(node, host, new).await {
+    let app = App {
+        id: &host.app_id,
+        storage_name: host.storage_name(),
+        loaded: &old.workflows,
+        has_siblings: false,
+    };
+    match verdict(node, &app, new, FIRST_SEARCH).await {
         Some(verdict) => verdict,
         None if has_saga_beyond(&old, new) && has_saga_beyond(new, &old) => Err(Failure::new(
             POSTPONED,
@@ -103,22 +134,26 @@ fn has_saga_beyond(one: &Components, other: &Components) -> bool {
     sagas.any(|saga| other.workflows.iter().all(|it| it.head.name != saga.head.name))
 }
 
-/// `None` if the store does not answer.
-async fn verdict(node: &Node, host: &Host, components: &Components) -> Option<Result<(), Failure>> {
-    let world = &*host.world;
+/// Whether `app` may run the sagas of `components`; `None` if the store does not answer within `timeout`.
+pub(crate) async fn verdict(
+    node: &Node,
+    app: &App<'_>,
+    components: &Components,
+    timeout: Duration,
+) -> Option<Result<(), Failure>> {
+    let world = &*node.world;
     let Ok(space) = node.engines.space(Backend::Engine) else { return Some(Ok(())) };
-    let app = host.storage_name();
     let search = Box::pin(try_join(
-        renamed_triggers::find_conflict(&space, &app, components),
-        renamed_triggers::find(host, components),
+        renamed_triggers::find_conflict(&space, &app.storage_name, components),
+        renamed_triggers::find_in(&space, &app.storage_name, app.id, components),
     ));
     let (conflict, renames) =
-        within(world, Deadline::after(world, FIRST_SEARCH), search).await.ok()?.ok()?;
+        within(world, Deadline::after(world, timeout), search).await.ok()?.ok()?;
     if let Some(conflict) = conflict {
         return Some(Err(Failure::new(LEFT_BEHIND, Exit::Failed, conflict.to_string())));
     }
     for rename in &renames {
-        if let Err(refusal) = Box::pin(judge(node, host, components, rename)).await {
+        if let Err(refusal) = Box::pin(judge(node, &space, app, components, rename)).await {
             return Some(Err(refusal));
         }
     }
@@ -126,13 +161,13 @@ async fn verdict(node: &Node, host: &Host, components: &Components) -> Option<Re
 }
 
 /// Whether the saga `name` may go on getting events while its new name is deployed.
-async fn is_busy(node: &Node, host: &Host, name: &str) -> bool {
-    let is_loaded = host.components.load().workflows.iter().any(|it| it.head.name == name);
-    if !is_loaded && !runs_elsewhere(node, &host.storage_name()).await {
+async fn is_busy(node: &Node, space: &Space, app: &App<'_>, name: &str) -> bool {
+    let is_loaded = app.loaded.iter().any(|it| it.head.name == name);
+    if !is_loaded && !app.has_siblings && !runs_elsewhere(node, &app.storage_name).await {
         return false;
     }
-    let world = &*host.world;
-    let asking = Box::pin(renamed_triggers::is_quiet(host, name));
+    let world = &*node.world;
+    let asking = Box::pin(renamed_triggers::is_quiet(space, &app.storage_name, name));
     !matches!(within(world, Deadline::after(world, FIRST_SEARCH), asking).await, Ok(Ok(true)))
 }
 
@@ -149,7 +184,8 @@ fn reads_external_broker(components: &Components, name: &str) -> bool {
 /// Refuses what would go wrong. What may be right is refused only on request.
 async fn judge(
     node: &Node,
-    host: &Host,
+    space: &Space,
+    app: &App<'_>,
     components: &Components,
     rename: &RenamedTrigger,
 ) -> Result<(), Failure> {
@@ -157,17 +193,18 @@ async fn judge(
     if matches!(hazard, Hazard::Overlaps(_))
         && node.settings.strictness != Strictness::Strict
         && !reads_external_broker(components, name)
-        && !is_busy(node, host, former).await
+        && !is_busy(node, space, app, former).await
     {
         tracing::warn!(
-            app_id = &*host.app_id,
+            app_id = app.id,
             "the saga {name} has the steps of {former}, but {hazard}; --strict-resources refuses this"
         );
         return Ok(());
     }
     let what = format!("the saga {former} cannot be renamed to {name} now");
+    let consent = if node.feed().is_some() { ALLOW_LEFTOVERS } else { "--allow-leftovers" };
     Err(Failure::new(LEFT_BEHIND, Exit::Failed, what)
         .why(hazard)
         .help(format!("give it a name that has never run, and `renamed: {{{former}: NAME}}`"))
-        .help("or start with --allow-leftovers, if these are two sagas with equal steps"))
+        .help(format!("or start with {consent}, if these are two sagas with equal steps")))
 }

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     Node, Notice,
     feed::{
-        Cause, Feed, GATEWAY, Received, Rejection, is_of_kind, left_out,
+        COMPONENT, Cause, Feed, GATEWAY, Received, Rejection, is_of_kind, left_out,
         plan::{Change, Plan},
         records::{Records, Usage},
     },
@@ -88,7 +88,7 @@ impl Reloader {
     /// without changes.
     async fn converge(&mut self, node: &Node, sets: &mut watch::Receiver<Option<Arc<Received>>>) {
         self.record(node).await;
-        self.plan.aim_at(sets.borrow_and_update().clone());
+        self.aim_at_newest(node, sets).await;
         let mut is_rebuild_due = true;
         loop {
             let is_settled = self.plan.is_settled();
@@ -120,7 +120,7 @@ impl Reloader {
                 outcome = trial => outcome,
                 // Waiting for a system that was down before must not delay a new change.
                 _ = sets.changed(), if is_settled => {
-                    self.plan.aim_at(sets.borrow_and_update().clone());
+                    self.aim_at_newest(node, sets).await;
                     is_rebuild_due = true;
                     continue;
                 }
@@ -139,6 +139,22 @@ impl Reloader {
             && let Err(failure) = self.feed.stage(node, &self.plan.in_force)
         {
             Notice { code: Some(failure.code()), text: failure.to_string() }.log();
+        }
+    }
+
+    async fn aim_at_newest(
+        &mut self,
+        node: &Node,
+        sets: &mut watch::Receiver<Option<Arc<Received>>>,
+    ) {
+        let outdated = self.plan.outdated();
+        self.plan.aim_at(sets.borrow_and_update().clone());
+        let is_undone =
+            outdated.difference(&self.plan.outdated()).any(|it| is_of_kind(it, COMPONENT));
+        if is_undone {
+            // A pod with the undone change may have released a queue that this one goes on using.
+            self.usage.is_recorded = false;
+            self.record(node).await;
         }
     }
 

@@ -79,15 +79,26 @@ pub enum Hazard {
 /// # Errors
 /// If the store cannot be read.
 pub async fn find(host: &Host, components: &Components) -> Result<Vec<RenamedTrigger>, StoreFault> {
+    let Some(Store(space)) = host.part().get() else { return Ok(Vec::new()) };
+    find_in(space, &host.storage_name(), &host.app_id, components).await
+}
+
+/// Like [`find`], for an app that need not have a host yet. `app` is its name in the store.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn find_in(
+    space: &Space,
+    app: &str,
+    app_id: &str,
+    components: &Components,
+) -> Result<Vec<RenamedTrigger>, StoreFault> {
     let mut found = Vec::new();
-    let Some(Store(space)) = host.part().get() else { return Ok(found) };
-    let Some(names) = preview(space, &host.storage_name(), components).await? else {
-        return Ok(found);
-    };
+    let Some(names) = preview(space, app, components).await? else { return Ok(found) };
     for document in components.workflows.iter().filter(|it| !it.triggers.is_empty()) {
         let Some(saga) = &document.saga else { continue };
         let name = &document.head.name;
-        let mut formers = former_names(host, space, components, name, saga).await?;
+        let mut formers = former_names(space, app, components, name, saga).await?;
         formers.retain(|former| names.first(former) != names.first(name));
         for (index, (own_name, trigger)) in document.triggers.iter().enumerate() {
             let Trigger::Topic { topic, .. } = trigger else { continue };
@@ -96,7 +107,7 @@ pub async fn find(host: &Host, components: &Components) -> Result<Vec<RenamedTri
             };
             let suffix = trigger_suffix(own_name);
             let group_of = |saga_name: &str| {
-                stable_group(&host.app_id, &format!("{}{suffix}", names.first(saga_name)))
+                stable_group(app_id, &format!("{}{suffix}", names.first(saga_name)))
             };
             for former in &formers {
                 let hazard = if let AnyBroker::Embedded(broker) = &pubsub.broker
@@ -145,17 +156,17 @@ pub async fn find_conflict(
     }))
 }
 
-/// Whether the saga `name` is known to have started no instance lately.
+/// Whether the saga `name` is known to have started no instance lately. `app` is the app's name in the store.
 ///
 /// # Errors
 /// If the store cannot be read.
-pub async fn is_quiet(host: &Host, name: &str) -> Result<bool, WorkflowError> {
-    let Some(workflows) = Workflows::of(host) else { return Ok(true) };
+pub async fn is_quiet(space: &Space, app: &str, name: &str) -> Result<bool, WorkflowError> {
+    let workflows = Workflows::new(space.clone(), app);
     let engine = workflows.extension(EXTENSION);
     let (newest, has_more) = engine.list((Order::Newest, None), INSTANCES_EXAMINED, None).await?;
     for (_, instance) in newest {
         let created_at = Wall(0).plus(Duration::from_micros(instance.created_us));
-        if created_at.plus(QUIET_AFTER) < host.world.wall() {
+        if created_at.plus(QUIET_AFTER) < space.world().wall() {
             return Ok(true);
         }
         if instance.name == name {
@@ -179,15 +190,14 @@ async fn preview(
 
 /// The names that are gone from `components`, and that last had the steps of `saga`. None if `name` had them too.
 async fn former_names(
-    host: &Host,
     space: &Space,
+    app: &str,
     components: &Components,
     name: &str,
     saga: &Definition,
 ) -> Result<Vec<String>, StoreFault> {
     let (version, _) = encode_definition(saga);
-    let mut names =
-        definition_row(space, &host.storage_name(), &version).await?.unwrap_or_default().names;
+    let mut names = definition_row(space, app, &version).await?.unwrap_or_default().names;
     if names.iter().any(|it| it == name) {
         return Ok(Vec::new());
     }

@@ -2,12 +2,12 @@
 #![cfg(feature = "redis")]
 
 use super::{ALLOW_LEFTOVERS, NO_RELOAD, PATIENCE, Pod, component};
-use crate::components::backend::Backend;
+use crate::{components::backend::Backend, feed::records::Records};
 use http::Method;
 use outrigger_command::client::Client;
 use outrigger_kernel::Deadline;
 use outrigger_server::Components;
-use outrigger_state::api::history::unserved_queues;
+use outrigger_state::api::history::{queues, unserved_queues};
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use tokio::net::TcpSocket;
@@ -49,6 +49,15 @@ impl Pod {
         response.unwrap().success(path).unwrap();
     }
 
+    /// Does what the first pod of a rollout does once the queues of this one are empty.
+    async fn release_queues(&self) {
+        let space = self.node.engines.space(Backend::Engine).unwrap();
+        let sidecar = Arc::clone(&self.node.sidecars()[0]);
+        let ids = Vec::from_iter(queues(&space, &sidecar.host().components.load_full()));
+        assert!(!ids.is_empty());
+        Records::of(&self.node, sidecar.settings()).release(&ids).await.unwrap();
+    }
+
     async fn until_queue_is_stored(&self) {
         let space = self.node.engines.space(Backend::Engine).unwrap();
         let app = self.node.sidecars()[0].settings().clone();
@@ -70,7 +79,7 @@ async fn a_new_pod_keeps_an_outbox_that_has_events() {
     let old = spec("state.outrigger", &OUTBOX);
     let mut first = Pod::among(folder.path(), "first", NO_RELOAD);
     first.send(&[&broker, &component("a", &[(1, &old)])]).await;
-    first.node.join_registry().await;
+    first.register().await;
     let save = json!({ "operation": "upsert", "request": { "key": "k", "value": 1 } });
     first.post("/v1.0/state/a/transaction", json!({ "operations": [save] })).await;
     first.until_queue_is_stored().await;
@@ -80,6 +89,32 @@ async fn a_new_pod_keeps_an_outbox_that_has_events() {
     let changed = component("a", &[(2, &spec("state.outrigger", &[])), (1, &old)]);
     assert_eq!(new.send(&[&broker, &changed]).await.objections, ["Component/a"]);
     assert_eq!(new.generation("a"), 1);
+}
+
+#[tokio::test]
+async fn an_aborted_rollout_does_not_let_the_next_one_leave_events_behind() {
+    for is_undone in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let redis = Redis::new();
+        let broker = component("events", &[(1, &redis.spec("pubsub.redis", &[]))]);
+        let store = component("a", &[(1, &spec("state.outrigger", &OUTBOX))]);
+        let mut first = Pod::among(folder.path(), "first", NO_RELOAD);
+        first.send(&[&broker, &store]).await;
+        first.send(&[&broker]).await;
+        first.release_queues().await;
+        // Either the record or the running pod stops the next rollout.
+        if is_undone {
+            first.send(&[&broker, &store]).await;
+        } else {
+            first.register().await;
+        }
+        let save = json!({ "operation": "upsert", "request": { "key": "k", "value": 1 } });
+        first.post("/v1.0/state/a/transaction", json!({ "operations": [save] })).await;
+        first.until_queue_is_stored().await;
+
+        let mut new = Pod::among(folder.path(), "new", NO_RELOAD);
+        assert!(new.send(&[&broker]).await.waits.unwrap().contains("outbox may wait in a"));
+    }
 }
 
 #[tokio::test]
@@ -102,7 +137,7 @@ async fn pending_writes_follow_their_store_to_another_address_and_nowhere_else()
 
     let mut asked = Pod::among(folder.path(), "asked", ALLOW_LEFTOVERS);
     assert_eq!(asked.send(&[&old]).await.waits, None);
-    asked.node.join_registry().await;
+    asked.register().await;
     assert_eq!(Pod::among(folder.path(), "later", &[]).send(&[&old]).await.waits, None);
 }
 
@@ -146,6 +181,6 @@ async fn an_outbox_that_is_left_out_or_taken_from_pods_without_hot_reload_stalls
 
     let mut new = Pod::among(folder.path(), "new", NO_RELOAD);
     assert!(new.send(&[&broker]).await.waits.is_some(), "no pod can be asked yet");
-    first.node.join_registry().await;
+    first.register().await;
     assert_eq!(new.send(&[&broker]).await.waits, None);
 }

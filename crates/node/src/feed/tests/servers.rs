@@ -56,7 +56,7 @@ async fn a_wrong_secret_replaces_no_working_pod_even_before_that_hears_of_it() {
         let mut first = Pod::among(folder.path(), "first", variables);
         let old = working_redis(&first).await;
         first.send(&[&store_at(&old, &[1])]).await;
-        first.node.join_registry().await;
+        first.register().await;
 
         let mut new = Pod::among(folder.path(), "new", variables);
         // The Secret alone, and together with the Component.
@@ -81,7 +81,7 @@ async fn an_outage_stops_no_start() {
     let [old, moved] = servers.each_ref().map(|it| store_at(&it.address(), &[1]));
     let mut first = Pod::among(folder.path(), "first", &[]);
     assert_eq!(first.send(&[&old]).await.waits, None);
-    first.node.join_registry().await;
+    first.register().await;
     assert!(starts(folder.path(), "same", &old).await);
     assert!(starts(folder.path(), "moved", &moved).await);
 }
