@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod chart;
+mod companion;
 mod controller;
 mod gateways;
 mod harness;

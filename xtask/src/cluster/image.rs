@@ -1,7 +1,7 @@
 //! Makes a container image of one program, in the format of `docker save`, and gives it to all nodes.
 
 use super::{home, node::Node};
-use crate::shell;
+use crate::{components, shell};
 use anyhow::{Context, Result};
 use serde_json::json;
 use std::{
@@ -13,6 +13,8 @@ use std::{
 
 /// What tests can run in a container, through busybox.
 const APPLETS: [&str; 8] = ["cat", "env", "kill", "ls", "nslookup", "sh", "sleep", "wget"];
+/// Images of this name also get the companion, if it is beside the program.
+const PRODUCT: &str = "outrigger";
 /// As in `deploy/Dockerfile`.
 const USER: &str = "65532:65532";
 const ENVIRONMENT: [&str; 3] =
@@ -56,6 +58,10 @@ pub(super) fn load(name: &str, program: &Path, entrypoint: &[&str]) -> Result<()
 fn write_files(root: &Path, program: &Path, command: &str) -> Result<()> {
     let bin = root.join("bin");
     copy(program, &bin.join(command))?;
+    let companion = program.with_file_name(components::PROGRAM);
+    if command == PRODUCT && companion.is_file() {
+        copy(&companion, &bin.join(components::PROGRAM))?;
+    }
     copy(&home::program("busybox"), &bin.join("busybox"))?;
     for applet in APPLETS {
         symlink("busybox", bin.join(applet))?;

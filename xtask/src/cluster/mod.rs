@@ -27,7 +27,7 @@ usage, as root: cargo xtask cluster VERB
 
   up                      install the programs, and start an empty cluster
   image NAME:TAG PROGRAM  give all nodes the image localhost/NAME:TAG, with the program and busybox
-  deploy BINARY           install the chart with this binary
+  deploy BINARY           install the chart with this binary, and with the companion if it is beside it
   run COMMAND..           run a command in the cluster's network, with kubectl and helm
   stop PART               cut the power of node1, node2 or node3, or kill the api-server
   start PART              start it again

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     checked::{self, TestProgram},
-    cluster, shell,
+    cluster, components, shell, tools,
 };
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -17,9 +17,10 @@ use std::{
 /// The commit whose chart is in `tests/released/chart`.
 const RELEASE: &str = "1ef97646";
 /// Filters for the tests that stop nothing which others use, and report no figures.
-const CONCURRENT: [&str; 6] = [
+const CONCURRENT: [&str; 7] = [
     "chart::a_scheduled_backup",
     "chart::one_installation",
+    "companion::",
     "identity::",
     "injection::",
     "manual::",
@@ -34,6 +35,9 @@ pub(super) fn run() -> Result<Tally> {
     let program = programs.iter().find(|program| program.needs_pods());
     let program = program.context("no test program `kubernetes`")?;
     let released = released_binary()?;
+    let folder = binary.parent().context("the binary has no folder")?;
+    components::run(&[folder.display().to_string()])?;
+    tools::systems::mosquitto()?;
     cluster::up()?;
     let tally = deploy_and_test(program, &binary, &released);
     cluster::down()?;

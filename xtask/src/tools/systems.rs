@@ -8,6 +8,10 @@ pub(crate) fn install() -> Result<()> {
     mariadb()?;
     debian_unless("/usr/lib/python3/dist-packages/aiosmtpd", "python3-aiosmtpd")?;
     conda("mongodb", &["mongodb=8.0.23", "pymongo"])?;
+    mosquitto()
+}
+
+pub(crate) fn mosquitto() -> Result<()> {
     conda("mosquitto", &["mosquitto=2.0.20"])
 }
 
