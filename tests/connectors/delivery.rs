@@ -61,6 +61,7 @@ fn from_kafka() {
 }
 
 #[test]
+#[ignore = "a long form: Redis stands for the brokers of other systems"]
 fn from_rabbitmq() {
     run_all(Source::RabbitMq);
 }

@@ -22,6 +22,9 @@ use std::{
 
 const KIND: &str = "pubsub.rabbitmq";
 const PERMANENT: (&str, &str) = ("deletedWhenUnused", "false");
+/// Events go back to a temporary queue after a second.
+const SHORT_WAIT: (&str, &str) = ("consumerTimeout", "3s");
+const ORDERED: (&str, &str) = ("concurrencyMode", "single");
 
 fn server() -> &'static RabbitMq {
     RabbitMq::shared().unwrap()
@@ -187,7 +190,7 @@ async fn an_event_outlives_the_delivery_limit_of_a_quorum_queue() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_that_outlasts_the_consumer_timeout_runs_once() -> Result<()> {
     set_policy("app-slow", &json!({"consumer-timeout": 1_000}))?;
-    let broker = broker(&[PERMANENT, ("concurrencyMode", "single")]);
+    let broker = broker(&[PERMANENT, ORDERED]);
     let is_held = Arc::new(AtomicBool::new(true));
     let recorder = Recorder::holding(0, &is_held);
     let _handle = subscribe(&broker, options("slow", &[]), &recorder).await?;
@@ -204,8 +207,6 @@ async fn a_paused_subscriber_declares_its_deleted_queue_again() -> Result<()> {
     let recorder = Recorder::acks(0);
     let paused = subscribe(&broker, options("paused", &[]), &recorder).await?;
     paused.pause();
-    // Longer than a paused subscription stays in its group at other brokers.
-    world().sleep(Duration::from_secs(9)).await;
     server().ask("DELETE", "queues/%2F/app-paused", &Value::Null)?;
     eventually("it is bound again", || {
         get("bindings/%2F/e/paused/q/app-paused").ok()?.get(0).cloned()
@@ -216,20 +217,23 @@ async fn a_paused_subscriber_declares_its_deleted_queue_again() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_temporary_queue_outlasts_instances_that_pause_and_reload_together() -> Result<()> {
-    let broker = broker(&[("consumerTimeout", "3s")]);
-    let recorder = Recorder::acks(0);
-    let one = subscribe(&broker, options("both", &[]), &recorder).await?;
-    let two = subscribe(&broker, options("both", &[]), &recorder).await?;
-    one.pause();
-    two.pause();
-    publish(&broker, "both", &["1", "2", "3"]).await?;
-    // Long enough for a subscription to leave, and for its consumer to stop lingering.
-    world().sleep(Duration::from_secs(25)).await;
-    tokio::join!(one.stop(SOON), two.stop(SOON));
-    world().sleep(Duration::from_secs(1)).await;
-    let _new = subscribe(&broker, options("both", &[]), &recorder).await?;
-    recorder.received(3).await.map(drop)
+async fn an_instance_whose_app_is_down_passes_on_its_events_and_its_role() -> Result<()> {
+    let pass_on = async |topic: &str, is_single: &str| {
+        let broker = broker(&[SHORT_WAIT, ORDERED]);
+        let options = options(topic, &[("singleActiveConsumer", is_single)]);
+        let holder = Recorder::new(0, |_| Verdict::retry("no"));
+        let down = subscribe(&broker, options.clone(), &holder).await?;
+        publish(&broker, topic, &["1", "2", "3"]).await?;
+        eventually("the first attempt", || holder.texts().pop());
+        down.pause();
+        let recorder = Recorder::acks(0);
+        let _up = subscribe(&broker, options, &recorder).await?;
+        eventually("all events", || recorder.texts().into_iter().nth(2));
+        recorder.received(3).await
+    };
+    pass_on("shared", "false").await?;
+    assert_eq!(pass_on("single", "true").await?, ["1", "2", "3"]);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -257,6 +261,20 @@ async fn a_failing_event_does_not_make_healthy_ones_run_twice() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_waits_goes_back_and_one_in_a_handler_stays() -> Result<()> {
+    let broker = broker(&[SHORT_WAIT]);
+    let slow = Recorder::holding(0, &Arc::new(AtomicBool::new(true)));
+    let _one = subscribe(&broker, options("mixed", &[]), &slow).await?;
+    publish(&broker, "mixed", &["running"]).await?;
+    slow.received(1).await?;
+    publish(&broker, "mixed", &["waiting"]).await?;
+    let other = Recorder::acks(0);
+    let _two = subscribe(&broker, options("mixed", &[]), &other).await?;
+    assert_eq!(other.received(1).await?, ["waiting"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_redrive_for_a_trigger_is_handled_by_any_instance() -> Result<()> {
     let broker = broker(&[("consumerID", "{podName}")]);
     let recorder = Recorder::acks(0);
@@ -267,20 +285,41 @@ async fn a_redrive_for_a_trigger_is_handled_by_any_instance() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_temporary_queue_keeps_its_events_in_order_through_long_retries_and_a_reload()
--> Result<()> {
-    set_policy("app-kept", &json!({"consumer-timeout": 10_000}))?;
-    let entries =
-        [("concurrencyMode", "single"), ("prefetchCount", "10"), ("consumerTimeout", "3s")];
-    let failing = Recorder::new(0, |_| Verdict::retry("no"));
-    let old = subscribe(&broker(&entries), options("kept", &[]), &failing).await?;
-    publish(&broker(&[]), "kept", &["1", "2", "3"]).await?;
-    world().sleep(Duration::from_secs(12)).await;
-    old.stop(SOON).await;
-    ensure!(failing.texts().iter().all(|text| text == "1"), "{:?}", failing.texts());
+async fn retries_outlast_the_consumer_timeout_and_keep_their_order_and_count() -> Result<()> {
+    set_policy("app-retried", &json!({"consumer-timeout": 15_000}))?;
+    let broker = broker(&[SHORT_WAIT, ORDERED]);
+    let mut options = options("retried", &[]);
+    options.retry.max_retries = Some(5);
+    let recorder = Recorder::new(3_000, |_| Verdict::retry("no"));
+    let _handle = subscribe(&broker, options, &recorder).await?;
+    publish(&broker, "retried", &["1", "2"]).await?;
+    for (index, text) in ["1", "1", "1", "1", "1", "1", "2"].into_iter().enumerate() {
+        assert_eq!(eventually("an attempt", || recorder.texts().into_iter().nth(index)), text);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_temporary_queue_keeps_its_order_through_a_reload() -> Result<()> {
+    let broker = broker(&[ORDERED, ("prefetchCount", "10")]);
     let recorder = Recorder::acks(0);
-    let _new = subscribe(&broker(&entries), options("kept", &[]), &recorder).await?;
+    let failing = Recorder::new(0, |_| Verdict::retry("no"));
+    let old = subscribe(&broker, options("kept", &[]), &failing).await?;
+    publish(&broker, "kept", &["1", "2", "3"]).await?;
+    eventually("the first attempt", || failing.texts().pop());
+    old.stop(SOON).await;
+    let _new = subscribe(&self::broker(&[ORDERED]), options("kept", &[]), &recorder).await?;
     assert_eq!(recorder.received(3).await?, ["1", "2", "3"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_temporary_queue_goes_after_its_last_reader() -> Result<()> {
+    let broker = broker(&[]);
+    let handle = subscribe(&broker, options("left", &[]), &Recorder::acks(0)).await?;
+    get("queues/%2F/app-left")?;
+    handle.stop(SOON).await;
+    eventually("the queue is gone", || get("queues/%2F/app-left").err());
     Ok(())
 }
 

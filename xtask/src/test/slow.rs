@@ -25,6 +25,16 @@ const SLOW: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "connectors",
+        &[
+            "operations::certificates::rabbitmq_takes_a_certificate_as_the_login",
+            "rabbitmq::a_failing_event_does_not_make_healthy_ones_run_twice",
+            "rabbitmq::a_temporary_queue_goes_after_its_last_reader",
+            "rabbitmq::an_instance_whose_app_is_down_passes_on_its_events_and_its_role",
+            "rabbitmq::retries_outlast_the_consumer_timeout_and_keep_their_order_and_count",
+        ],
+    ),
+    (
         "it",
         &[
             "cluster::credentials::a_host_is_evicted_when_its_token_is_revoked_or_expires",

@@ -2,10 +2,11 @@
 
 use super::{
     fault::Fault,
+    intake::{CHECK_INTERVAL, Terms},
     message::{self, Outgoing, entry},
     options::{self, MAX_PRIORITY},
     publisher::{Destination, Publisher},
-    reader::{CHECK_INTERVAL, QueueReader, Terms},
+    reader::QueueReader,
     server::Server,
     topology::{Queue, short},
 };
@@ -69,6 +70,16 @@ struct QueueBinding {
     renew_after: Option<i64>,
 }
 
+/// What became of a message that was offered to the app.
+#[derive(PartialEq)]
+enum Outcome {
+    Handled,
+    Failed,
+    BackInQueue,
+    /// Other instances should read.
+    AppGone,
+}
+
 impl Output for QueueBinding {
     fn operations(&self) -> Vec<&'static str> {
         vec!["create"]
@@ -109,7 +120,8 @@ impl Input for QueueBinding {
                 let ended = match self.open_reader().await {
                     Ok(reader) => {
                         failure.clear();
-                        self.deliver(&reader, &*handler, &mut unacknowledged).await
+                        let ended = self.deliver(&reader, &*handler, &mut unacknowledged).await;
+                        ended.map_err(|fault| reader.explain(fault))
                     }
                     Err(fault) => Err(server.explain(&fault)),
                 };
@@ -140,13 +152,14 @@ impl QueueBinding {
 
     async fn open_reader(&self) -> Result<QueueReader, Fault> {
         let terms = Terms {
+            queue: self.queue.name.clone(),
             is_auto_deleted: self.queue.declare(&self.publisher.server).await?,
             prefetch: self.prefetch,
             requeues: true,
             renew_after: self.renew_after,
             ..Terms::default()
         };
-        QueueReader::open(&self.publisher, self.queue.name.clone(), terms).await
+        QueueReader::open(&self.publisher, terms, None).await
     }
 
     /// Delivers messages until the app is gone or the reader fails. `unacknowledged` is a handled message whose channel has ended
@@ -156,63 +169,66 @@ impl QueueBinding {
         reader: &QueueReader,
         handler: &dyn Handler,
         unacknowledged: &mut Option<Received>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Fault> {
         let mut failures = 0_u32;
         loop {
-            let Some(message) = reader.next(1).await?.pop() else { continue };
+            let Some(message) = reader.read(1).await?.pop() else { continue };
             let receipt = message.receipt;
             let earlier =
                 unacknowledged.take_if(|it| it.id == message.id && it.data == message.data);
             let outcome = match earlier {
-                Some(_) => Some(true),
+                Some(_) => Outcome::Handled,
                 None => self.offer(&message, reader, handler).await?,
             };
-            let Some(is_handled) = outcome else {
-                reader.give_back(Vec::new()).await;
-                return Ok(());
-            };
-            if is_handled {
-                failures = 0;
-            } else {
-                failures = failures.saturating_add(1);
-                self.world().sleep(RETRY_PAUSES.after(failures)).await;
-                reader.give_up(receipt, Cause::Exhausted);
+            match outcome {
+                Outcome::Handled => failures = 0,
+                Outcome::Failed => {
+                    failures = failures.saturating_add(1);
+                    self.world().sleep(RETRY_PAUSES.after(failures)).await;
+                    reader.give_up(receipt, Cause::Exhausted);
+                }
+                Outcome::BackInQueue => continue,
+                Outcome::AppGone => {
+                    reader.give_back(Vec::new()).await;
+                    return Ok(());
+                }
             }
-            let settled = reader.settle(vec![receipt]).await;
-            if settled.is_err() && is_handled && !message.id.is_empty() {
+            let settled = reader.answer_all(vec![receipt]).await;
+            if settled.is_err() && outcome == Outcome::Handled && !message.id.is_empty() {
                 *unacknowledged = Some(message);
             }
             settled?;
         }
     }
 
-    /// Returns whether the app has handled `message`, or `None` if the app is gone and other instances should read.
     async fn offer(
         &self,
         message: &Received,
         reader: &QueueReader,
         handler: &dyn Handler,
-    ) -> Result<Option<bool>, String> {
+    ) -> Result<Outcome, Fault> {
         loop {
             let leaving = async {
                 until_gone(self.world(), handler).await;
                 while !reader.may_leave() {
                     self.world().sleep(CHECK_INTERVAL).await;
-                    reader.keep(Vec::new()).await?;
+                    reader.check()?;
                 }
-                Ok::<_, String>(None)
+                Ok::<_, Fault>(Outcome::AppGone)
             };
             tokio::select! {
                 biased;
                 () = handler.until_ready() => {}
                 left = leaving => return left,
             }
-            // If the channel has ended meanwhile, the queue has the message again.
-            reader.keep(Vec::new()).await?;
+            if !reader.begin(message.receipt) {
+                return Ok(Outcome::BackInQueue);
+            }
             let event = Event { data: message.data.clone(), metadata: message.metadata.clone() };
             if let Some(result) = handler.offer(event).await {
-                return Ok(Some(result.is_ok()));
+                return Ok(if result.is_ok() { Outcome::Handled } else { Outcome::Failed });
             }
+            reader.put_off(message.receipt);
             self.world().sleep(RETRY_PAUSES.after(1)).await;
         }
     }

@@ -29,8 +29,6 @@ pub(super) enum Fault {
     Unconfirmed(String),
     #[error("RabbitMQ has ended the consumer: its queue was deleted, or its node is down")]
     Cancelled,
-    #[error("the channel is replaced, since messages keep waiting")]
-    Overdue,
     #[error("RabbitMQ: {0}")]
     Client(#[from] lapin::Error),
 }
@@ -48,7 +46,6 @@ impl Fault {
             | Self::Blocked
             | Self::Unrouted
             | Self::Cancelled
-            | Self::Overdue
             | Self::Client(_) => PublishError::Unavailable(text),
         }
     }

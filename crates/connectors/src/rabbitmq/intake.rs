@@ -7,111 +7,164 @@
 //! - A message that waits for a retry counts against its consumer's prefetch limit, which cannot be raised. So a consumer with many
 //!   of these is *replaced*. Its messages stay with the channel, and the new consumer has room for others.
 //!
-//! A queue that is deleted with its last consumer must not be without one while a reload replaces its reader. So the consumer of such a
-//! queue *lingers* after its reader, until this process has another reader. The server's count cannot tell: it includes those that linger.
+//! A queue that is deleted with its last consumer must never be without one. So a message that waits too long goes back to it before
+//! the server's `consumer_timeout` ends the channel, and the consumer *lingers* after its reader, until a reload has opened the next.
 
 use super::{
     fault::Fault,
-    message::{Outgoing, earlier_deliveries},
+    held::Held,
+    message::{Outgoing, earlier_deliveries, received},
     publisher::{Destination, Publisher},
-    topology::Routing,
+    server::Server,
+    topology::{DeadLetters, Routing},
 };
-use futures_util::{FutureExt, StreamExt};
+use futures_util::StreamExt;
 use lapin::{
     Channel, Consumer,
     message::Delivery,
     options::{
-        BasicAckOptions, BasicCancelOptions, BasicConsumeOptions, BasicNackOptions,
-        QueueDeclareOptions,
+        BasicAckOptions, BasicCancelOptions, BasicConsumeOptions, BasicQosOptions,
+        BasicRejectOptions,
     },
     protocol::constants::REPLY_SUCCESS,
     types::{FieldTable, ShortString},
 };
-use outrigger_kernel::{Deadline, within};
+use outrigger_kernel::{Deadline, World, within};
 use std::{
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     time::Duration,
 };
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, watch};
 
+/// How often a failure, or a message that has waited too long, is looked for.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A message may wait for this fraction of the consumer timeout. The rest is for its handler.
+const TIMEOUT_DIVISOR: u32 = 3;
 /// How long a renewal may hold up the deliveries behind it.
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
-/// How long a consumer lingers at most, and how long its successor waits for it to go.
+/// The time for another consumer to give back its message after it has passed on its role.
+const PREDECESSOR_WAIT: Duration = Duration::from_secs(1);
 const LINGER_MAX: Duration = Duration::from_secs(10);
-const HANDOVER_MAX: Duration = Duration::from_secs(2);
-/// How often both check meanwhile.
-const HANDOVER_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the queue is bound again.
 const REBIND_INTERVAL: Duration = Duration::from_secs(5);
+const REQUEUE: BasicRejectOptions = BasicRejectOptions { requeue: true };
 
-/// The address of a server, and the name of a queue there.
-type QueueId = (String, ShortString);
+/// The intakes of this process that may linger. A reloaded component shares nothing else with its predecessor.
+static INTAKES: Mutex<Vec<Weak<Intake>>> = Mutex::new(Vec::new());
 
-/// The readers of this process. A reloaded component shares nothing else with its predecessor.
-static READERS: Mutex<Vec<(QueueId, mpsc::WeakSender<Delivery>)>> = Mutex::new(Vec::new());
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
-fn live_readers() -> MutexGuard<'static, Vec<(QueueId, mpsc::WeakSender<Delivery>)>> {
-    let mut readers = READERS.lock().unwrap_or_else(PoisonError::into_inner);
-    readers.retain(|(_, reader)| reader.upgrade().is_some_and(|it| !it.is_closed()));
-    readers
+/// How a queue is read.
+#[derive(Default)]
+pub(super) struct Terms {
+    pub(super) queue: ShortString,
+    /// At least 1.
+    pub(super) prefetch: u16,
+    /// Whether messages that wait for a retry make room for others.
+    pub(super) reads_past_failures: bool,
+    /// Whether the queue is deleted with its last consumer.
+    pub(super) is_auto_deleted: bool,
+    pub(super) is_single_active: bool,
+    /// Whether a consumer gives back its first message. A classic queue sends that before it takes back the predecessor's earlier one.
+    pub(super) returns_first: bool,
+    /// Whether a message without further retries goes back to the queue.
+    pub(super) requeues: bool,
+    pub(super) routing: Option<Routing>,
+    pub(super) dead_letters: Option<DeadLetters>,
+    /// After how many deliveries a message is renewed.
+    pub(super) renew_after: Option<i64>,
+    pub(super) with_properties: bool,
 }
 
 /// What the task shares with its reader.
 pub(super) struct Intake {
-    pub(super) publisher: Arc<Publisher>,
+    publisher: Arc<Publisher>,
+    pub(super) terms: Terms,
     pub(super) channel: Channel,
-    pub(super) queue: ShortString,
-    pub(super) routing: Option<Routing>,
-    pub(super) lingers: bool,
-    /// After how many deliveries a message is renewed.
-    pub(super) renew_after: Option<i64>,
+    held: Mutex<Held>,
+    /// Wakes the reader, and is closed once that is dropped.
+    reader: watch::Sender<()>,
     /// Asks for the consumer to be replaced.
-    pub(super) replace: Notify,
+    replace: Notify,
     /// Why the task has ended.
     pub(super) failure: OnceLock<Fault>,
 }
 
 impl Intake {
-    pub(super) async fn consume(&self) -> Result<Consumer, Fault> {
-        let request = self.channel.basic_consume(
-            self.queue.clone(),
-            ShortString::default(),
-            BasicConsumeOptions::default(),
-            FieldTable::default(),
-        );
-        self.publisher.server.request(request).await
+    pub(super) async fn start(
+        publisher: &Arc<Publisher>,
+        terms: Terms,
+        reader: watch::Sender<()>,
+    ) -> Result<Arc<Self>, Fault> {
+        let server = &publisher.server;
+        let channel = server.channel().await?;
+        server.request(channel.basic_qos(terms.prefetch, BasicQosOptions::default())).await?;
+        let intake = Arc::new(Self {
+            publisher: Arc::clone(publisher),
+            terms,
+            channel,
+            held: Mutex::default(),
+            reader,
+            replace: Notify::new(),
+            failure: OnceLock::new(),
+        });
+        let consumer = intake.consume().await?;
+        if intake.terms.is_auto_deleted {
+            intake.held().wait_max = Some(server.consumer_timeout / TIMEOUT_DIVISOR);
+            for sibling in intake.siblings() {
+                if sibling.reader.is_closed() {
+                    sibling.close().await;
+                }
+            }
+            lock(&INTAKES).push(Arc::downgrade(&intake));
+        }
+        let world = &server.context.world;
+        drop(world.spawn("RabbitMQ routing", Box::pin(Arc::clone(&intake).keep_bound())));
+        drop(world.spawn("RabbitMQ intake", Box::pin(Arc::clone(&intake).run(consumer))));
+        Ok(intake)
     }
 
-    /// Passes deliveries to `reader`, until that is dropped or the consumer fails.
-    pub(super) async fn run(
-        self: Arc<Self>,
-        mut consumer: Consumer,
-        reader: mpsc::Sender<Delivery>,
-    ) {
+    pub(super) fn server(&self) -> &Server {
+        &self.publisher.server
+    }
+
+    pub(super) fn world(&self) -> &dyn World {
+        &*self.server().context.world
+    }
+
+    pub(super) fn held(&self) -> MutexGuard<'_, Held> {
+        lock(&self.held)
+    }
+
+    async fn run(self: Arc<Self>, mut consumer: Consumer) {
         tokio::select! {
-            () = reader.closed() => {}
-            () = self.keep_bound() => {}
-            Err(fault) = self.forward_all(&mut consumer, &reader) => drop(self.failure.set(fault)),
+            () = self.reader.closed() => {
+                if self.terms.is_auto_deleted && self.siblings().iter().all(|it| it.reader.is_closed()) {
+                    self.world().sleep(LINGER_MAX).await;
+                }
+            }
+            Err(fault) = self.forward_all(&mut consumer) => drop(self.failure.set(fault)),
         }
-        if self.lingers && reader.is_closed() {
-            self.wait_while(|| std::future::ready(!self.has_successor()), LINGER_MAX).await;
-            // Before the consumer is dropped, so that its messages are back in the queue when it no longer counts.
-            self.close().await;
-        }
+        self.close().await;
     }
 
     /// A deleted exchange takes its bindings with it, and the server tells no consumer.
-    async fn keep_bound(&self) {
-        let Some(routing) = &self.routing else { return std::future::pending().await };
+    async fn keep_bound(self: Arc<Self>) {
+        let Some(routing) = &self.terms.routing else { return };
         let server = &self.publisher.server;
         let mut has_failed = false;
         loop {
             server.context.world.sleep(REBIND_INTERVAL).await;
+            if self.reader.is_closed() {
+                return;
+            }
             let restored = Box::pin(routing.restore(server)).await;
             // The consumer goes on, since its end might delete the queue.
             if !has_failed && let Err(error) = &restored {
-                let queue = self.queue.as_str();
+                let queue = self.terms.queue.as_str();
                 tracing::warn!(queue, %error, "the queue cannot be bound again, and may miss events");
             }
             has_failed = restored.is_err();
@@ -121,85 +174,86 @@ impl Intake {
     /// Returns all unacknowledged messages to the queue.
     pub(super) async fn close(&self) {
         let closing = self.channel.close(REPLY_SUCCESS, ShortString::default());
-        drop(self.publisher.server.request(closing).await);
+        drop(self.server().request(closing).await);
     }
 
-    /// Gives back what a new `consumer` has got while a lingering one still held earlier messages.
-    pub(super) async fn restore_order(&self, consumer: &mut Consumer) -> Result<(), Fault> {
-        let is_shared = || self.count_consumers().map(|count| matches!(count, Ok(2..))).boxed();
-        self.wait_while(is_shared, HANDOVER_MAX).await;
-        let mut last = None;
-        while let Some(delivery) = consumer.next().now_or_never() {
-            last = Some(delivery.ok_or(Fault::Cancelled)??.delivery_tag);
+    /// Those of [`INTAKES`] that have this queue.
+    fn siblings(&self) -> Vec<Arc<Self>> {
+        let system = self.server().access.system();
+        let mut intakes = lock(&INTAKES);
+        intakes.retain(|it| it.strong_count() > 0);
+        let all = intakes.iter().filter_map(Weak::upgrade);
+        all.filter(|it| it.terms.queue == self.terms.queue && it.server().access.system() == system)
+            .collect()
+    }
+
+    pub(super) fn make_room(&self) {
+        let mut held = self.held();
+        let is_crowded = held.failing.len() * 2 >= usize::from(self.terms.prefetch);
+        if self.terms.reads_past_failures && is_crowded && held.unread.is_empty() {
+            held.failing.clear();
+            self.replace.notify_one();
         }
-        if let Some(tag) = last {
-            self.channel
-                .basic_nack(tag, BasicNackOptions { multiple: true, requeue: true })
-                .await?;
+    }
+
+    async fn consume(&self) -> Result<Consumer, Fault> {
+        let request = self.channel.basic_consume(
+            self.terms.queue.clone(),
+            ShortString::default(),
+            BasicConsumeOptions::default(),
+            FieldTable::default(),
+        );
+        self.server().request(request).await
+    }
+
+    async fn replace_consumer(&self, consumer: &mut Consumer) -> Result<(), Fault> {
+        // The successor comes first, since a queue may be deleted with its last consumer.
+        let mut old = std::mem::replace(consumer, self.consume().await?);
+        let cancel = self.channel.basic_cancel(old.tag(), BasicCancelOptions::default());
+        self.server().request(cancel).await?;
+        while let Some(delivery) = old.next().await {
+            self.forward(delivery?).await?;
         }
         Ok(())
     }
 
-    /// Waits while `holds` is true, up to `limit`.
-    async fn wait_while<F: Future<Output = bool>>(&self, holds: impl Fn() -> F, limit: Duration) {
-        let world = &*self.publisher.server.context.world;
-        let due = Deadline::after(world, limit);
-        while !due.expired(world.mono()) && holds().await {
-            world.sleep(HANDOVER_INTERVAL).await;
-        }
-    }
-
-    fn queue_id(&self) -> QueueId {
-        (self.publisher.server.access.system(), self.queue.clone())
-    }
-
-    /// Lets the lingering consumers of the queue go. `reader` must have its consumer already.
-    pub(super) fn register(&self, reader: &mpsc::Sender<Delivery>) {
-        live_readers().push((self.queue_id(), reader.downgrade()));
-    }
-
-    fn has_successor(&self) -> bool {
-        let own = self.queue_id();
-        live_readers().iter().any(|(queue, _)| *queue == own)
-    }
-
-    async fn count_consumers(&self) -> Result<u32, Fault> {
-        let server = &self.publisher.server;
-        // A refusal would close the channel, so this is not the consumer's.
-        let channel = server.channel().await?;
-        let options = QueueDeclareOptions { passive: true, ..Default::default() };
-        let asking = channel.queue_declare(self.queue.clone(), options, FieldTable::default());
-        Ok(server.request(asking).await?.consumer_count())
-    }
-
-    async fn forward_all(
-        &self,
-        consumer: &mut Consumer,
-        reader: &mpsc::Sender<Delivery>,
-    ) -> Result<Infallible, Fault> {
+    async fn forward_all(&self, consumer: &mut Consumer) -> Result<Infallible, Fault> {
+        let mut check = self.world().sleep(CHECK_INTERVAL);
+        let mut is_first = true;
         loop {
             tokio::select! {
                 biased;
-                next = consumer.next() => self.forward(next.ok_or(Fault::Cancelled)??, reader).await?,
-                () = self.replace.notified() => {
-                    // The successor comes first, since a queue may be deleted with its last consumer.
-                    let successor = self.consume().await?;
-                    let cancel = self.channel.basic_cancel(consumer.tag(), BasicCancelOptions::default());
-                    self.publisher.server.request(cancel).await?;
-                    while let Some(delivery) = consumer.next().await {
-                        self.forward(delivery?, reader).await?;
+                () = &mut check => {
+                    let stale = self.held().take_stale(self.world().mono());
+                    // The single active consumer would get them again. Its successor is last in line for that role.
+                    if self.terms.is_single_active && !stale.is_empty() && self.held().is_app_down {
+                        self.replace_consumer(consumer).await?;
+                        is_first = true;
                     }
-                    *consumer = successor;
+                    for receipt in stale {
+                        self.channel.basic_reject(receipt.number, REQUEUE).await?;
+                    }
+                    check = self.world().sleep(CHECK_INTERVAL);
                 }
+                next = consumer.next() => {
+                    let delivery = next.ok_or(Fault::Cancelled)??;
+                    if std::mem::take(&mut is_first) && self.terms.returns_first {
+                        self.world().sleep(PREDECESSOR_WAIT).await;
+                        self.channel.basic_reject(delivery.delivery_tag, REQUEUE).await?;
+                    } else {
+                        self.forward(delivery).await?;
+                    }
+                }
+                () = self.replace.notified() => self.replace_consumer(consumer).await?,
             }
         }
     }
 
-    async fn forward(&self, delivery: Delivery, to: &mpsc::Sender<Delivery>) -> Result<(), Fault> {
-        if let Some(limit) = self.renew_after
+    async fn forward(&self, delivery: Delivery) -> Result<(), Fault> {
+        if let Some(limit) = self.terms.renew_after
             && earlier_deliveries(&delivery).is_some_and(|count| count >= limit)
         {
-            let queue = self.queue.as_str();
+            let queue = self.terms.queue.as_str();
             match Box::pin(self.renew(&delivery)).await {
                 Ok(()) => {
                     tracing::warn!(
@@ -213,7 +267,12 @@ impl Intake {
                 }
             }
         }
-        to.send(delivery).await.map_err(|_| Fault::Cancelled)
+        let mut message = received(delivery, self.terms.with_properties);
+        // Tags recur on the next channel, and the delivery path forgets a whole group when one of its messages has gone back.
+        message.receipt.group = self.world().random();
+        self.held().add(message, self.world().mono());
+        self.reader.send_replace(());
+        Ok(())
     }
 
     async fn renew(&self, delivery: &Delivery) -> Result<(), Fault> {
@@ -221,9 +280,9 @@ impl Intake {
         if !self.channel.status().connected() {
             return Err(Fault::Cancelled);
         }
-        let world = &*self.publisher.server.context.world;
+        let world = self.world();
         let copy = Outgoing::copy_of(delivery);
-        let sending = self.publisher.send_one(Destination::ExistingQueue(&self.queue), &copy);
+        let sending = self.publisher.send_one(Destination::ExistingQueue(&self.terms.queue), &copy);
         let due = Deadline::after(world, RENEWED_WITHIN);
         within(world, due, sending).await.map_err(|_| Fault::Timeout)??;
         Ok(self.channel.basic_ack(delivery.delivery_tag, BasicAckOptions::default()).await?)

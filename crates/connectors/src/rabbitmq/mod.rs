@@ -11,6 +11,7 @@
 mod access;
 mod binding;
 mod fault;
+mod held;
 mod intake;
 mod message;
 mod options;

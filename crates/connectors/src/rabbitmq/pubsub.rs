@@ -2,10 +2,11 @@
 
 use super::{
     fault::Fault,
+    intake::Terms,
     message::{self, EXPIRES, Outgoing, PROPERTY_PREFIX, TRANSIENT, entry, text_value},
     options::{Options, Subscription},
     publisher::{Destination, Publisher},
-    reader::{QueueReader, Terms},
+    reader::QueueReader,
     server::Server,
     topology::{DeadLetters, Exchange, Queue, Routing, short},
 };
@@ -236,24 +237,31 @@ impl RabbitBroker {
             self.subscription.in_flight.saturating_mul(if options.is_ordered { 1 } else { 2 });
         let system = server.access.system();
         let source = Source { system, topic: topic.to_owned(), group: queue.name.to_string() };
-        let name = queue.name.clone();
+        let is_single_active = self.subscription.is_single_active;
+        let is_classic = !self.subscription.is_quorum.unwrap_or(options.is_quorum);
+        // Events that go back to such a queue can be overtaken by those that another consumer has got already.
+        let guards_order =
+            options.is_ordered && (is_auto_deleted || (is_single_active && is_classic));
         let terms = Terms {
+            queue: queue.name.clone(),
             routing: Some(Routing { exchange, queue, keys }),
             prefetch: match options.prefetch {
                 Some(count) if !options.is_ordered => count,
+                _ if guards_order => 1,
                 _ => u16::try_from(ahead).unwrap_or(u16::MAX),
             },
-            reads_past_failures: !options.is_ordered && !self.subscription.is_single_active,
+            reads_past_failures: !options.is_ordered && !is_single_active,
             is_auto_deleted,
             requeues: false,
-            is_ordered: options.is_ordered,
+            is_single_active,
+            returns_first: guards_order,
             dead_letters,
             // With a dead-letter exchange, the delivery limit loses nothing.
             renew_after: if options.has_dead_letters { None } else { options.renew_after },
             with_properties: options.with_properties,
-            _membership: Some(Membership::join(&server.context, source, group)),
         };
-        QueueReader::open(&self.publisher, name, terms).await
+        let membership = Membership::join(&server.context, source, group);
+        QueueReader::open(&self.publisher, terms, Some(membership)).await
     }
 
     /// Returns whether the group is new.

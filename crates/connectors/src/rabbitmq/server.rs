@@ -45,7 +45,9 @@ impl Server {
         let server = Arc::new(Self {
             context: context.clone(),
             access: Access::read(settings, context)?,
-            consumer_timeout: time(settings, "consumerTimeout")?.unwrap_or(CONSUMER_TIMEOUT),
+            consumer_timeout: time(settings, "consumerTimeout")?
+                .filter(|it| !it.is_zero())
+                .unwrap_or(CONSUMER_TIMEOUT),
             publishing: Mutex::default(),
             consuming: Mutex::default(),
         });

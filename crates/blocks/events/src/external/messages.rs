@@ -27,6 +27,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// A message that was not read again after this many lost readers belongs to another member.
 const LOSSES_MAX: u8 = 2;
+/// With this many known messages, the failures of those that have not come back are forgotten.
+const KNOWN_MAX: usize = 50_000;
 
 /// A message in memory.
 #[derive(Debug)]
@@ -234,7 +236,7 @@ impl Messages {
     }
 
     /// Forgets `item`, which was just taken, and the messages that wait behind it with receipts of the same group. If it
-    /// was given up, that is remembered: the lane may come back.
+    /// has failed or was given up, that is remembered: the lane may come back.
     pub(super) fn revoke(&mut self, item: &Item) {
         let group = self.receipt(item).group;
         self.returned(item);
@@ -251,7 +253,10 @@ impl Messages {
             });
             lane.unsettled.retain(|id| self.known.contains_key(id));
         }
-        if let Some(known) = revoked.filter(|known| known.given_up.is_some()) {
+        if let Some(known) = revoked.filter(|known| item.failed > 0 || known.given_up.is_some()) {
+            if self.known.len() >= KNOWN_MAX {
+                self.known.retain(|_, known| !matches!(known.state, State::Failed(_)));
+            }
             let known = Known { state: State::Failed(item.failed), losses: 1, ..known };
             self.known.insert(Arc::clone(&item.id), known);
         }
@@ -406,6 +411,18 @@ impl Messages {
 #[cfg(test)]
 mod tests {
     use super::{Messages, Mono, Received, Wall};
+
+    #[test]
+    fn a_revoked_message_comes_back_with_its_count_of_failures() {
+        let mut messages = Messages::default();
+        for failed in 0..3 {
+            messages.read(Received { id: "a".to_owned(), ..Received::default() }, Mono(0));
+            let mut item = messages.take(None).unwrap();
+            assert_eq!(item.failed, failed);
+            item.failed += 1;
+            messages.revoke(&item);
+        }
+    }
 
     #[test]
     fn a_message_with_the_id_of_an_older_one_is_not_taken_for_a_repetition() {
