@@ -443,6 +443,7 @@ async fn prepare(
     let queues =
         Box::pin(handover::prepare(known.sidecar.host(), &previous, &built.components, &loaded))
             .await?;
+    components::stand_in::record_external(node, &built.unrecorded).await?;
     built.issues.extend(issues);
     Ok(Prepared { loaded, configuration, built, referred, queues })
 }

@@ -649,6 +649,7 @@ async fn first_build(node: &Node, settings: &AppSettings) -> Result<(Staged, Bui
     Resolution::read(&configuration, &node.world)?;
     let loaded = node.resources.read(&settings.resources);
     let built = Box::pin(components::build(node, settings, &configuration, &loaded, None)).await?;
+    components::stand_in::record_external(node, &built.unrecorded).await?;
     Ok((Staged { loaded, configuration, issues }, built))
 }
 

@@ -54,39 +54,66 @@ fn the_embedded_store_keeps_standing_in() -> Result<()> {
     Ok(())
 }
 
+/// A runtime that chooses as `outrigger run` does. Like a new node, it knows only what is in the store.
+fn new_node(double: &Double, document: &str) -> Result<Start> {
+    double.folder.write("data/served-outside.txt", "")?;
+    let start = double.runtime().data(&double.folder.join("data"));
+    Ok(start.flag("--components", "auto").resource("c.yaml", document))
+}
+
 #[test]
 fn embedded_data_is_left_behind_only_on_request() -> Result<()> {
     let double = Double::new()?;
-    let host = format!("127.0.0.1:{}", ports::free());
+    let server = TcpListener::bind(("127.0.0.1", ports::free()))?;
+    let host = server.local_addr()?.to_string();
     let url = format!("amqp://{host}");
-    let data = double.folder.join("data");
-    let start = |of_store: &[(&str, &str)], of_bus: &[(&str, &str)]| {
-        let state = store("store", &[&[("host", &*host)], of_store].concat());
-        let bus = component("bus", "pubsub.rabbitmq", "v1", &[&[("host", &*url)], of_bus].concat());
-        let start = double.runtime().data(&data).flag("--components", "auto");
-        start.resource("a.yaml", &state).resource("b.yaml", &bus)
+    let start = |entries: &[(&str, &str)]| {
+        new_node(&double, &store("store", &[&[("host", &*host)], entries].concat()))
     };
-    let mut old = earlier(start(&[], &[])).ready()?;
+    let bus = |entries: &[(&str, &str)]| {
+        component("bus", "pubsub.rabbitmq", "v1", &[&[("host", &*url)], entries].concat())
+    };
+    // This entry leaves data without a record, as earlier releases did.
+    let stays = [("embedded", "true")];
+    let mut old = earlier(start(&stays)?.resource("b.yaml", &bus(&stays))).ready()?;
     assert!(saves(&old, "a"));
     assert_eq!(old.post("/v1.0/publish/bus/orders", &json!(1))?.status, 204);
     old.stop()?;
-    let _server = TcpListener::bind(&*host)?;
-    let stays = [("embedded", "true")];
-    let moves = [("embedded", "false")];
-    ensure_refused(start(&[], &stays), "state copy embedded:store store")?;
-    ensure_refused(start(&stays, &[]), "handle the waiting events")?;
-    assert!(has(&start(&stays, &stays).ready()?, "a"));
-    assert!(!has(&start(&moves, &moves).ready()?, "a"));
+
+    let mut upgraded = start(&[])?.resource("b.yaml", &bus(&[])).ready()?;
+    assert!(has(&upgraded, "a"));
+    assert_eq!(upgraded.post("/v1.0/publish/bus/orders", &json!(2))?.status, 204);
+    upgraded.stop()?;
+
+    assert!(saves(&start(&[("embedded", "false")])?.ready()?, "b"));
+    drop(server);
+    let joined = start(&[])?.ready()?;
+    assert!(has(&joined, "b") && !has(&joined, "a"));
     Ok(())
 }
 
 #[test]
-fn a_new_node_does_not_fall_back_after_a_move() -> Result<()> {
+fn instances_agree_on_a_stand_in_that_is_still_empty() -> Result<()> {
     let double = Double::new()?;
     let host = format!("127.0.0.1:{}", ports::free());
-    let document = store("store", &[("host", &host), ("embedded", "false")]);
-    double.runtime().flag("--components", "auto").resource("c.yaml", &document).ready()?;
-    assert!(!double.starts().is_empty());
+    let document = store("store", &[("host", &host)]);
+    let first = new_node(&double, &document)?.ready()?;
+    let _server = TcpListener::bind(&*host)?;
+    let second = new_node(&double, &document)?.ready()?;
+    assert!(saves(&second, "a") && has(&first, "a"));
+    let real = double.runtime().data(&double.folder.join("data")).resource("c.yaml", &document);
+    ensure_refused(real, "state copy embedded:store store")
+}
+
+#[test]
+fn a_new_node_does_not_replace_a_redis_with_an_empty_store() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let document = component("store", "state.redis", "v1", &[("redisHost", &host)]);
+    let upgraded = new_node(&double, &document)?;
+    double.folder.write("data/served-outside.txt", "store\n")?;
+    upgraded.ready()?.stop()?;
+    assert!(!saves(&new_node(&double, &document)?.ready()?, "a"));
     Ok(())
 }
 
@@ -155,7 +182,9 @@ fn only_a_credential_that_was_never_read_may_stay_empty() -> Result<()> {
         let safe = component("safe", "secretstores.azure.keyvault", "v1", &[]);
         double.runtime().data(&data).resource("a.yaml", &safe).resource("b.yaml", &user.to_string())
     };
-    ensure_refused(start_with("keyPrefix", "denied"), "the secret denied of safe cannot be read")?;
+    for setting in ["keyPrefix", "partitionKey"] {
+        ensure_refused(start_with(setting, "denied"), "the secret denied of safe cannot be read")?;
+    }
     let start = |secret: &str| start_with("connectionString", secret);
     assert!(saves(&earlier(start("denied")).ready()?, "a"));
     assert!(has(&start("denied").ready()?, "a"));

@@ -10,8 +10,8 @@
 //! | any type that a pluggable component offers | outside | outside | as without it |
 //!
 //! *Outside* is the external system that the component names; without a connector or the companion for it, the start fails. A
-//! component that asks for the [embedded store](EMBEDDED) always gets it. A component that was served externally once
-//! stays external: a Redis that is briefly down must not be replaced by an empty store.
+//! component that asks for the [embedded store](EMBEDDED) always gets it. In `auto`, a [settled choice](super::stand_in)
+//! comes before the table: a Redis that is briefly down must not be replaced by an empty store.
 //!
 //! A build without a connector's Cargo feature decides as the complete build does, and fails where that would go outside. So
 //! one resource file never means different data in two builds.
@@ -91,12 +91,19 @@ impl Unserved {
     }
 }
 
+/// What serves a component whose type names an external system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    Embedded,
+    External,
+}
+
 /// Facts about the environment that the choice may depend on.
 pub(super) struct Lookups<'a> {
     /// Whether an address accepts connections. Called only when it matters.
     pub(super) listens: &'a dyn Fn(&HostPort) -> bool,
-    /// Whether this component was served externally before, or must be.
-    pub(super) was_external: bool,
+    /// What must serve this component, whether or not its server listens.
+    pub(super) choice: Option<Choice>,
     /// The pluggable component that offers its type, or why one with the right name does not.
     pub(super) plugged: Option<Result<&'a Offer, &'a String>>,
     /// Whether the companion has its type.
@@ -143,8 +150,7 @@ pub fn unsupported_type(component: &Component) -> Option<String> {
         return None;
     }
     let has_companion = companion::has_type(&component.type_name);
-    let lookups =
-        Lookups { listens: &|_| false, was_external: false, plugged: None, has_companion };
+    let lookups = Lookups { listens: &|_| false, choice: None, plugged: None, has_companion };
     decide(component, ComponentsMode::Real, &lookups).err().map(|unserved| unserved.why)
 }
 
@@ -202,6 +208,7 @@ fn decide_external(
         Ok((Backend::Engine, Some(message)))
     };
     let addresses = type_catalog::addresses(component);
+    let stays_external = has_connector && lookups.choice == Some(Choice::External);
     let (why, place) = match mode {
         ComponentsMode::Embedded => return embedded("--components=embedded"),
         _ if asks_for_embedded(component) => {
@@ -216,25 +223,31 @@ fn decide_external(
                 (_, Some(remote)) => (format!("it points at {remote}, and "), Some(remote)),
                 (Some(first), None) => match taken() {
                     Some(taken) => (format!("something listens at {taken}, and "), Some(taken)),
-                    None if has_connector && lookups.was_external => (String::new(), Some(first)),
+                    None if stays_external => (String::new(), Some(first)),
+                    None if lookups.choice == Some(Choice::Embedded) => {
+                        return embedded(&format!(
+                            "nothing listens at {first}; to use a server there later, add the entry {EMBEDDED}: \"false\""
+                        ));
+                    }
                     None => return embedded(&format!("nothing listens at {first}")),
                 },
             }
         }
     };
-    let has_embedded_past = !has_connector || is_late_addition(type_name) && !lookups.was_external;
-    if has_embedded_past && is_in_dapr_home(&component.origin) && mode == ComponentsMode::Auto {
-        let rest = if has_connector {
-            "so the system that it names is used only with --components=real"
-        } else {
-            "and there is no connector for that system yet"
-        };
-        return embedded(&format!("it comes from the home folder, {rest}"));
+    if lookups.choice == Some(Choice::Embedded) {
+        return embedded(&format!(
+            "it stays there until you move its data and add the entry {EMBEDDED}: \"false\""
+        ));
     }
     if has_connector {
         let place = place.map_or_else(|| "the system it names".to_owned(), ToString::to_string);
         let message = format!("{} ({type_name}) is served by {place}", head.name);
         return Ok((Backend::External, Some(message)));
+    }
+    if is_in_dapr_home(&component.origin) && mode == ComponentsMode::Auto {
+        return embedded(
+            "it comes from the home folder, and there is no connector for that system yet",
+        );
     }
     if let Some(Err(why)) = lookups.plugged {
         let instead =
@@ -267,7 +280,7 @@ mod tests {
     use std::path::Path;
 
     const LISTENS: Lookups<'static> =
-        Lookups { listens: &|_| true, was_external: false, plugged: None, has_companion: false };
+        Lookups { listens: &|_| true, choice: None, plugged: None, has_companion: false };
 
     fn component(kind: &str, setting: &str, value: &str) -> Component {
         let text = format!(

@@ -16,7 +16,7 @@ pub(crate) mod plugged;
 mod references;
 pub(crate) mod sandbox;
 pub(super) mod served_externally;
-mod stand_in;
+pub(crate) mod stand_in;
 
 use crate::{
     Node, blocks::BLOCKS, policies::Policies, resources::Loaded, settings::app::AppSettings,
@@ -79,6 +79,8 @@ pub(super) struct Built {
     pub(super) secrets: Fetched,
     /// What is done when the components come into use.
     pub(super) on_use: Vec<OnUse>,
+    /// The components for [`stand_in::record_external`].
+    pub(super) unrecorded: Vec<Component>,
 }
 
 /// Builds everything in `loaded` that applies to `app`. At a reload, `previous` has the components and secrets in use.
@@ -121,6 +123,7 @@ pub(super) async fn build(
         fetched: Fetched::after(previous.map(|(_, secrets)| secrets), &*node.world),
         offers: BTreeMap::new(),
         custom_types: BTreeSet::new(),
+        unrecorded: Vec::new(),
         plugged: None,
         ping: Arc::default(),
     };
@@ -141,10 +144,19 @@ pub(super) async fn build(
     }
     fixed_groups::check(&components, &mut builder.assembly.built, app, node.settings.strictness)?;
     builder.add_gateway(loaded)?;
-    let Builder { assembly, endpoints, fetched, .. } = builder;
+    let Builder { assembly, endpoints, fetched, unrecorded, .. } = builder;
     let Assembly { built: components, notices, issues, on_use, .. } = assembly;
     let inbound = inbound(&policies, &app.id, node)?;
-    Ok(Built { components, endpoints, inbound, notices, issues, secrets: fetched, on_use })
+    Ok(Built {
+        components,
+        endpoints,
+        inbound,
+        notices,
+        issues,
+        secrets: fetched,
+        on_use,
+        unrecorded,
+    })
 }
 
 /// The names of the components that `component` is made of.
@@ -175,6 +187,7 @@ struct Builder<'a> {
     offers: BTreeMap<String, Result<Offer, String>>,
     /// The types of a custom build of the companion, if it was asked.
     custom_types: BTreeSet<String>,
+    unrecorded: Vec<Component>,
     /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
     /// The ping that the connector of the component being built has offered.
@@ -236,22 +249,15 @@ impl Builder<'_> {
     async fn serve(&mut self, component: &Component) -> Result<Option<String>, Failure> {
         let name = &component.head.name;
         let kind = &component.type_name;
-        let external = self.node.engines.served_externally();
         let has_companion = self.has_companion_for(component);
-        // Earlier releases have given these types the embedded store, whatever had their name before. So the record has the type.
-        let typed_record = (has_companion || backend::is_late_addition(kind))
-            .then(|| format!("{name} {}", kind.to_ascii_lowercase()));
-        let was_external = match &typed_record {
-            // A new node of a cluster has no record, but has the entry with which the others have moved.
-            Some(record) => {
-                external.knows(record) || backend::embedded_entry(component) == Some(false)
-            }
-            // A part is never replaced by the embedded store, to which its whole would move real keys.
-            None => external.knows(name) || self.assembly.parts.contains(name),
+        let settled = self.settled_choice(component).await;
+        let choice = match settled {
+            Ok(choice) => choice,
+            Err(failure) => return self.go_without(component, failure).map(Some),
         };
         let decided = {
             let plugged = self.offers.get(kind).map(Result::as_ref);
-            let lookups = Lookups { listens: &listens, was_external, plugged, has_companion };
+            let lookups = Lookups { listens: &listens, choice, plugged, has_companion };
             backend::decide(component, self.node.settings.components, &lookups)
         };
         let (backend, notice) = match decided {
@@ -262,19 +268,14 @@ impl Builder<'_> {
             Err(unserved) => return Ok(Some(unserved.explanation())),
         };
         if backend == Backend::External {
-            if typed_record.is_some()
-                && let Err(failure) = self.check_leaves_no_data(component, was_external).await
-            {
-                return self.go_without(component, failure).map(Some);
-            }
-            external.remember(name);
+            self.node.engines.served_externally().remember(name);
         }
         self.assembly.notices.extend(notice);
         if let Err(failure) = self.add(component, backend).await {
             return self.go_without(component, failure).map(Some);
         }
-        if let (Backend::External, Some(record)) = (backend, typed_record) {
-            external.remember(&record);
+        if backend == Backend::External && self.needs_record(component) {
+            self.unrecorded.push(component.clone());
         }
         Ok(None)
     }

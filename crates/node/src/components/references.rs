@@ -28,8 +28,23 @@ use std::{
 };
 
 /// How the names of settings end that only grant access. Left empty, such a setting cannot lead to other data.
-const CREDENTIALS: [&str; 7] =
-    ["password", "username", "user", "key", "token", "secret", "connectionstring"];
+const CREDENTIALS: [&str; 15] = [
+    "accesskey",
+    "accountkey",
+    "apikey",
+    "clientkey",
+    "connectionstring",
+    "masterkey",
+    "password",
+    "privatekey",
+    "secret",
+    "secretkey",
+    "seedkey",
+    "sslkey",
+    "token",
+    "user",
+    "username",
+];
 
 /// The store and the name of a secret.
 type Place = (String, String);

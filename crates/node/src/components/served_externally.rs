@@ -6,7 +6,7 @@
 //! | line | meaning |
 //! |---|---|
 //! | `NAME` | the component was served externally |
-//! | `NAME TYPE` | the same, for a type that earlier releases did not serve |
+//! | `NAME TYPE` | the [shared store](super::stand_in) has recorded the same |
 //! | `TYPE socket` | a user's own program has served such a type |
 //! | `STORE secret "NAME"` | the secret has been read from a store of such a type |
 

@@ -1,72 +1,239 @@
-//! Keeps a component from leaving its data in the embedded store behind, only because a server has begun to listen.
+//! Makes all runtimes of a store agree on whether the embedded store stands in for a state store or broker.
 //!
-//! It refuses, where staying would be a guess: other instances of the app, or a copy, may have written to that server already.
+//! The first runtime that serves a component records its choice in the store, and the others follow it, whatever listens
+//! by then. A record changes in one direction only: to the external system, by the entry `embedded: "false"`. So a copy of
+//! that choice in the [data folder](super::served_externally) is never stale, and serves during an outage of the store.
+//!
+//! A type that earlier releases served uses its server whenever that listens. Its record only prevents an empty stand-in.
 
-use super::{Builder, backend};
-use crate::settings::node::ComponentsMode;
+use super::{
+    Builder,
+    backend::{self, Choice},
+    listens,
+};
+use crate::{Node, logging::NOTICE, resources::is_in_dapr_home, settings::node::ComponentsMode};
 use outrigger_command::failure::Failure;
 use outrigger_events::is_broker_used;
-use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{Level, Space};
-use outrigger_resources::{Component, type_catalog::Block};
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::{CommitError, Level, Space, StoreFault, Table, TransactError};
+use outrigger_resources::{
+    Component,
+    type_catalog::{self, Block, HostPort},
+};
 use outrigger_server::factory::{Backend, EMBEDDED, unusable};
-use outrigger_state::Store;
+use outrigger_state::{GetError, Store};
 use std::time::Duration;
 
-/// How long the embedded store has to respond. A cluster may be electing its leader.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// By a component's name and type: whether its external system serves it.
+const IS_EXTERNAL: Table<(String, String), bool> = Table::new(0x1500);
+
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Why it is not known whether the embedded store has data of a component.
+#[derive(Debug, thiserror::Error)]
+enum DataError {
+    #[error(transparent)]
+    State(#[from] GetError),
+    #[error(transparent)]
+    Broker(#[from] StoreFault),
+}
+
+type RecordError = TransactError<DataError>;
 
 impl Builder<'_> {
-    /// Checks a `component` that is about to be served externally.
-    ///
-    /// That it `was_external` is no consent, since a command such as `state copy` records that too.
-    pub(super) async fn check_leaves_no_data(
-        &mut self,
+    /// What must serve `component`, whether or not its server listens.
+    pub(super) async fn settled_choice(
+        &self,
         component: &Component,
-        was_external: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<Choice>, Failure> {
         let name = &component.head.name;
-        let Some(block @ (Block::State | Block::Pubsub)) = Block::of(&component.type_name) else {
-            return Ok(());
-        };
-        let is_asked_for = self.node.settings.components != ComponentsMode::Auto
-            || backend::embedded_entry(component) == Some(false)
-            || matches!(self.offers.get(&component.type_name), Some(Ok(_)));
-        let previous = self.assembly.previous;
-        let is_in_use = previous
-            .is_some_and(|all| all.registered.iter().any(|it| it.name == *name && it.external));
-        if is_asked_for || is_in_use {
-            return Ok(());
+        let external = self.node.engines.served_externally();
+        let is_open = self.node.settings.components == ComponentsMode::Auto
+            && self.may_have_stand_in(component);
+        if !self.keeps_first_choice(component) {
+            // A part is never replaced by the embedded store, to which its whole would move real keys.
+            let is_external = external.knows(name)
+                || self.assembly.parts.contains(name)
+                || is_open && self.is_only_external(component).await;
+            return Ok(is_external.then_some(Choice::External));
         }
-        let world = &*self.node.world;
-        let space = self.node.engines.space(Backend::Engine).ok();
-        let lookup = Box::pin(async move { has_data(space?, block, name).await });
-        let why = match within(world, Deadline::after(world, LOOKUP_TIMEOUT), lookup).await {
-            Ok(Some(false)) => return Ok(()),
-            Ok(Some(true)) => "the embedded store has its data, which its server would hide",
-            // External components work during an outage of the embedded store.
-            _ if was_external => return Ok(()),
-            _ => "the embedded store may have its data, and does not respond",
-        };
-        let steps = if block == Block::State {
-            format!(
-                "stop all instances, set that entry to \"false\", and run `outrigger state copy embedded:{name} {name}`"
-            )
-        } else {
-            "let the subscribers handle the waiting events there, stop all instances, and set that entry to \"false\"".to_owned()
-        };
-        Err(unusable(component, &why)
-            .help(format!("to stay in the embedded store, add the entry {EMBEDDED}: \"true\""))
-            .help(format!("to move, {steps}")))
+        if !is_open {
+            return Ok(None);
+        }
+        if asks_to_move(component) || external.knows(&folder_line(component)) {
+            return Ok(Some(Choice::External));
+        }
+        self.agree(component).await.map(Some)
+    }
+
+    /// Whether the store has yet to learn that the external system serves `component`.
+    pub(super) fn needs_record(&self, component: &Component) -> bool {
+        let is_auto = self.node.settings.components == ComponentsMode::Auto;
+        (is_auto || self.keeps_first_choice(component) && self.node.feed().is_none())
+            && self.may_have_stand_in(component)
+            && !self.node.engines.served_externally().knows(&folder_line(component))
+    }
+
+    fn keeps_first_choice(&self, component: &Component) -> bool {
+        backend::is_late_addition(&component.type_name) || self.has_companion_for(component)
+    }
+
+    fn may_have_stand_in(&self, component: &Component) -> bool {
+        let addresses = type_catalog::addresses(component);
+        let is_local = !addresses.is_empty() && addresses.iter().all(HostPort::is_loopback);
+        matches!(Block::of(&component.type_name), Some(Block::State | Block::Pubsub))
+            && backend::embedded_entry(component) != Some(true)
+            && !self.offers.contains_key(&component.type_name)
+            && (is_local
+                || self.keeps_first_choice(component) && is_in_dapr_home(&component.origin))
+    }
+
+    /// At a reload, what serves `component` so far.
+    fn choice_in_use(&self, component: &Component) -> Option<Choice> {
+        let mut all = self.assembly.previous?.registered.iter();
+        all.find(|it| it.name == component.head.name && it.type_name == component.type_name)
+            .map(|it| choice(it.external))
+    }
+
+    /// Whether the store says that another runtime has used the external system, and has no data of `component` itself.
+    async fn is_only_external(&self, component: &Component) -> bool {
+        if self.choice_in_use(component).is_some() {
+            return false;
+        }
+        let Ok(space) = self.node.engines.space(Backend::Engine) else { return false };
+        let space = &space;
+        let lookup = space.transact(deadline(space), |tx| async move {
+            let recorded = tx.peek::<_, _, DataError>(&IS_EXTERNAL, &key(component)).await?;
+            Ok::<_, RecordError>(recorded == Some(true) && !has_data(space, component).await?)
+        });
+        matches!(Box::pin(lookup).await, Ok((true, _)))
+    }
+
+    /// Follows the record, or makes it. A start waits for the store, because a guess could split the data.
+    async fn agree(&self, component: &Component) -> Result<Choice, Failure> {
+        let name = &component.head.name;
+        let space = self.node.engines.space(Backend::Engine)?;
+        loop {
+            let has_server = !is_in_dapr_home(&component.origin)
+                && type_catalog::addresses(component).iter().any(listens);
+            let error = match Box::pin(choose_once(&space, component, has_server)).await {
+                Ok(chosen) => return Ok(chosen),
+                Err(error) => error,
+            };
+            if self.assembly.previous.is_some() || matches!(error, TransactError::Corrupt(_)) {
+                return self.choice_in_use(component).ok_or_else(|| unusable(component, &error));
+            }
+            tracing::warn!(target: NOTICE, "waiting for the store, which records where {name} has its data: {error}");
+            self.node.world.sleep(RETRY_PAUSE).await;
+        }
     }
 }
 
-/// `None` if the store does not tell. A broker without waiting events counts too, since other instances may still subscribe there.
-async fn has_data(space: Space, block: Block, name: &str) -> Option<bool> {
-    if block == Block::State {
-        let page = Store::new(space, name).list("", None, 1).await.ok()?;
-        return Some(!page.entries.is_empty() || page.next.is_some());
+/// Records that an app is about to use the external systems of `components`. A command such as `state copy` does not.
+pub(crate) async fn record_external(node: &Node, components: &[Component]) -> Result<(), Failure> {
+    for component in components {
+        let name = &component.head.name;
+        // External components work without the store. The next start or reload tries again.
+        let Ok(space) = node.engines.space(Backend::Engine) else { break };
+        match Box::pin(choose_external(&space, component)).await {
+            Ok(Choice::External) => {
+                node.engines.served_externally().remember(&folder_line(component));
+            }
+            Ok(Choice::Embedded) => return Err(not_moved(component)),
+            Err(error) => {
+                tracing::warn!(%error, "cannot record in the store that {name} is served by an external system");
+            }
+        }
     }
-    let snapshot = space.snapshot(Level::Linearizable).await.ok()?;
-    is_broker_used(&*snapshot, name).await.ok()
+    Ok(())
+}
+
+/// The recorded choice, which is made now if there is none. Earlier releases have left data, but no record.
+async fn choose_once(
+    space: &Space,
+    component: &Component,
+    has_server: bool,
+) -> Result<Choice, RecordError> {
+    let choosing = space.transact(deadline(space), |tx| async move {
+        let key = key(component);
+        if let Some((is_external, _)) = tx.get::<_, _, DataError>(&IS_EXTERNAL, &key).await? {
+            return Ok::<_, RecordError>(is_external);
+        }
+        let is_external = has_server && !has_data(space, component).await?;
+        tx.put(&IS_EXTERNAL, &key, &is_external, None);
+        Ok(is_external)
+    });
+    let outcome = choosing.await;
+    if matches!(outcome, Err(TransactError::Commit(CommitError::Full(_)))) {
+        // The runtime must start without a record, so that data can be deleted.
+        return Ok(choice(has_server && !has_data(space, component).await?));
+    }
+    Ok(choice(outcome?.0))
+}
+
+/// Records the external system, unless that is a move which `component` does not ask for. Returns the recorded choice.
+async fn choose_external(space: &Space, component: &Component) -> Result<Choice, RecordError> {
+    let choosing = space.transact(deadline(space), |tx| async move {
+        let key = key(component);
+        let recorded = tx.get::<_, _, DataError>(&IS_EXTERNAL, &key).await?;
+        let is_embedded = match recorded {
+            Some((is_external, _)) => !is_external,
+            None => {
+                backend::is_late_addition(&component.type_name)
+                    && has_data(space, component).await?
+            }
+        };
+        if is_embedded && !asks_to_move(component) {
+            return Ok::<_, RecordError>(Choice::Embedded);
+        }
+        tx.put(&IS_EXTERNAL, &key, &true, None);
+        Ok(Choice::External)
+    });
+    Ok(choosing.await?.0)
+}
+
+/// A broker without waiting events counts too, since other instances may still subscribe there.
+async fn has_data(space: &Space, component: &Component) -> Result<bool, RecordError> {
+    let name = component.head.name.as_str();
+    if Block::of(&component.type_name) == Some(Block::State) {
+        let page = Store::new(space.clone(), name).list("", None, 1).await;
+        let page = page.map_err(|error| RecordError::Refused(error.into()))?;
+        return Ok(!page.entries.is_empty() || page.next.is_some());
+    }
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    is_broker_used(&*snapshot, name).await.map_err(|error| RecordError::Refused(error.into()))
+}
+
+fn not_moved(component: &Component) -> Failure {
+    let name = &component.head.name;
+    let first = if Block::of(&component.type_name) == Some(Block::State) {
+        format!("stop all instances, run `outrigger state copy embedded:{name} {name}`")
+    } else {
+        "let the subscribers handle the waiting events, stop all instances".to_owned()
+    };
+    unusable(component, &"`outrigger run` keeps its data in the embedded store")
+        .help(format!("to use that data, add the entry {EMBEDDED}: \"true\""))
+        .help(format!("to move, {first}, and set that entry to \"false\""))
+}
+
+fn asks_to_move(component: &Component) -> bool {
+    backend::embedded_entry(component) == Some(false)
+}
+
+fn choice(is_external: bool) -> Choice {
+    if is_external { Choice::External } else { Choice::Embedded }
+}
+
+fn key(component: &Component) -> (String, String) {
+    (component.head.name.clone(), component.type_name.to_ascii_lowercase())
+}
+
+fn folder_line(component: &Component) -> String {
+    let (name, kind) = key(component);
+    format!("{name} {kind}")
+}
+
+fn deadline(space: &Space) -> Deadline {
+    Deadline::after(&**space.world(), STORE_TIMEOUT)
 }
