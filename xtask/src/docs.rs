@@ -279,6 +279,12 @@ pub(crate) fn ask(binary: &Path, arguments: &[&str]) -> Result<String> {
     shell::output(&mut command).with_context(|| format!("outrigger {}", arguments.join(" ")))
 }
 
+/// The families that a runtime serves only while it has contact with others.
+const METRICS_OF_PEERS: [&str; 2] = [
+    "| `outrigger_host_clock_skew_seconds` | gauge | host | How far the clock of another host is ahead of this one |",
+    "| `outrigger_node_clock_skew_seconds` | gauge | | The median of how far the clocks of other processes are ahead of this one |",
+];
+
 /// The families that the blocks declare, since the port serves one only after its first sample, and those of the process.
 fn metrics(binary: &Path) -> Result<String> {
     let mut rows: Vec<String> =
@@ -288,6 +294,7 @@ fn metrics(binary: &Path) -> Result<String> {
     let of_node = ["--cluster", &node];
     let page = scrape(&[])? + &scrape(&of_node)?;
     let name = |row: &str| row.split('`').nth(1).unwrap_or_default().to_owned();
+    rows.extend(METRICS_OF_PEERS.map(ToOwned::to_owned));
     let known: Vec<String> = rows.iter().map(|row| name(row)).collect();
     let families = page.lines().filter_map(|line| family(line, &page));
     rows.extend(families.filter(|row| !known.contains(&name(row))));

@@ -33,7 +33,7 @@ enum SiteCommand {
         #[command(flatten)]
         at: StoreArgs,
     },
-    /// Print the conflicts of the last day, with the values that have won and lost.
+    /// Print the recent conflicts, with the values that have won and lost.
     Conflicts {
         #[command(flatten)]
         at: StoreArgs,

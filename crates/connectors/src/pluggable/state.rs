@@ -203,6 +203,7 @@ impl PluggableStore {
             return Ok(false);
         }
         // Dapr asks for the limit only before a transaction, and a user's program may rely on that.
+        // The store in Dapr's own integration tests panics when it is asked.
         if !self.link.is_to_companion() && !self.operations_max.initialized() {
             return Ok(true);
         }

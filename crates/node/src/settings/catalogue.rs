@@ -285,7 +285,7 @@ pub static CATALOGUE: &[Setting] = &[
         .help("Token that operators' routes need, such as pause, redrive and changes of flags; open when unset."),
     switch("api.logging", "enable-api-logging").default("false").help("Log every API call."),
     text("api.allowed-origins", "allowed-origins").help(
-        "Origins that browsers may call from, separated by commas; `*` for all, none when unset.",
+        "Origins of web pages that may read responses, separated by commas; `*` for all, none when unset.",
     ),
     bytes("limits.body-size", "max-body-size").default("4Mi").help("Largest request body."),
     bytes("limits.body-memory", "max-body-memory")

@@ -351,6 +351,14 @@ impl<'a> Search<'a> {
     }
 
     fn too_large(&self) -> Fault {
+        if self.spent.requests >= self.allowed.requests {
+            // Redis scans all its keys for any prefix, so the usual remedy may not help.
+            let message = format!(
+                "the query would need more than {} requests to the state store {}, whose keys with other prefixes can count too",
+                self.allowed.requests, self.store.component.name
+            );
+            return Fault::new(&codes::STATE_QUERY_TOO_LARGE, message);
+        }
         let message = format!(
             "the query would examine more than {} entries or 256 MiB of the state store {}, with the ids of its inbox and the stripes of its counters",
             QUERY.entries, self.store.component.name
@@ -360,6 +368,6 @@ impl<'a> Search<'a> {
 }
 
 fn too_many_bytes() -> Fault {
-    let message = "the results of the query up to the end of this page are larger than 64 MiB: give it a smaller page.limit, or a narrower filter";
+    let message = "the results of the query are larger than 64 MiB: give it a narrower filter, or a smaller page.limit; with sort, all earlier pages count too, so exclude those with the filter";
     Fault::new(&codes::STATE_QUERY_TOO_LARGE, message)
 }
