@@ -101,3 +101,21 @@ async fn brokers() -> Result<()> {
     table.check();
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the companion"]
+async fn a_changed_mqtt_component_does_not_take_the_session_in_use() -> Result<()> {
+    let server = System::mosquitto()?;
+    let sockets = Sockets::new(None, world());
+    let connect = async |id: &'static str, qos: &'static str| {
+        let entries = server.entries_with(&[("consumerID", id), ("qos", qos)]);
+        open(&sockets, ("pubsub.mqtt3", "v1"), &entries, outrigger_connectors::pubsub::open).await
+    };
+    let _running = connect("app", "1").await?;
+    let refusal = connect("app", "2").await.err().context("it connects")?;
+    assert!(refusal.to_string().contains("restart to apply"), "{refusal}");
+    let _unchanged = connect("app", "1").await?;
+    let _other = connect("other", "2").await?;
+    sockets.close(SOON).await;
+    Ok(())
+}

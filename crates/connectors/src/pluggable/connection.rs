@@ -1,7 +1,7 @@
 //! [`Link`]: one instance of a pluggable component. Its connection is made lazily, and initialised with the component's settings.
 
 use super::{
-    INPUT, OUTPUT, TRANSACTIONS,
+    INPUT, OUTPUT, PUBSUB, TRANSACTIONS,
     channel::{CallFailure, Channel},
     companion::{self, PROGRAM, Process},
     intern::intern,
@@ -62,6 +62,22 @@ pub(super) struct Target {
     pub(super) settings: BTreeMap<String, String>,
 }
 
+impl Target {
+    /// Whether the two would keep taking a session from each other.
+    fn competes_with(&self, other: &Self) -> bool {
+        // A binding has a session for each direction that it uses, so two bindings may well share an id.
+        let may_compete = self.services.contains(&PUBSUB) || self.component == other.component;
+        may_compete
+            && self.services.iter().any(|service| other.services.contains(service))
+            && self.session().is_some_and(|session| other.session() == Some(session))
+    }
+
+    fn session(&self) -> Option<(&Arc<Process>, (&str, &str))> {
+        let Peer::Companion { process, type_name, .. } = &self.peer else { return None };
+        Some((process, companion::exclusive_session(type_name, &self.settings)?))
+    }
+}
+
 /// A pluggable component that serves one component file.
 pub struct Link {
     target: Target,
@@ -74,6 +90,8 @@ pub struct Link {
     abilities: OnceLock<Abilities>,
     /// The instances of the same broker for other consumer groups.
     groups: std::sync::Mutex<BTreeMap<String, Weak<Self>>>,
+    /// Earlier links with its session. It does not connect while one of them is in use.
+    rivals: Vec<Weak<Self>>,
 }
 
 /// What the component reported on the first connection.
@@ -105,6 +123,7 @@ impl Link {
             state: Mutex::default(),
             abilities: OnceLock::new(),
             groups: std::sync::Mutex::default(),
+            rivals: Vec::new(),
         }
     }
 
@@ -128,6 +147,21 @@ impl Link {
             }
             self.instance = format!("{}~{number}", self.target.component);
         }
+    }
+
+    /// Remembers those of `others` that have its session.
+    pub(super) fn note_rivals(&mut self, others: impl Iterator<Item = Arc<Self>>) {
+        let rivals = others.filter(|other| self.target.competes_with(&other.target));
+        self.rivals = rivals.map(|rival| Arc::downgrade(&rival)).collect();
+    }
+
+    fn refuse_taken_session(&self) -> Result<(), String> {
+        let mut rivals = self.rivals.iter().filter_map(Weak::upgrade);
+        let Some(rival) = rivals.find(|it| it.abilities.get().is_some()) else { return Ok(()) };
+        Err(format!(
+            "would take the broker's session from the running component {}: restart to apply a change, and give each component a {CONSUMER_ID} of its own",
+            rival.component()
+        ))
     }
 
     /// The component's name.
@@ -246,6 +280,9 @@ impl Link {
 
     /// The error text is to follow the name of the peer.
     async fn connect(&self) -> Result<Channel, String> {
+        if self.abilities.get().is_none() {
+            self.refuse_taken_session()?;
+        }
         let mut headers = vec![(INSTANCE, self.instance.as_str())];
         let socket = match &self.target.peer {
             Peer::Socket(socket) => socket.clone(),

@@ -237,6 +237,7 @@ impl Sockets {
         let link = in_use.find(|one| one.has_same_config(&new)).unwrap_or_else(|| {
             let of_others = links.iter().filter(|(user, _)| user != app);
             new.avoid(&of_others.filter_map(|(_, link)| link.upgrade()).collect::<Vec<_>>());
+            new.note_rivals(links.iter().filter_map(|(_, link)| link.upgrade()));
             Arc::new(new)
         });
         let weak = Arc::downgrade(&link);

@@ -1,5 +1,6 @@
 //! The component types of the companion, and what the protocol does not tell about them.
 
+use crate::pluggable::CONSUMER_ID;
 use outrigger_resources::type_catalog;
 use std::collections::BTreeMap;
 
@@ -8,6 +9,9 @@ const TABLE: &str = include_str!("../../../../../components/catalog.tsv");
 
 /// The brokers in which a topic is one queue, whatever the `consumerID` is.
 const QUEUES: [&str; 2] = ["pubsub.azure.servicebus.queues", "pubsub.azure.servicebusqueues"];
+
+/// The types whose broker ends a connection when another one has its `consumerID`.
+const MQTT: [&str; 4] = ["pubsub.mqtt3", "pubsub.mqtt", "bindings.mqtt3", "bindings.mqtt"];
 
 /// How the types of Azure Service Bus begin.
 const SERVICE_BUS: &str = "pubsub.azure.servicebus";
@@ -59,6 +63,19 @@ pub(in crate::pluggable) fn has_dead_letters(type_name: &str) -> bool {
 /// Whether subscribers are known to get the metadata with which an event was published.
 pub(in crate::pluggable) fn carries_metadata(type_name: &str) -> bool {
     type_name.to_ascii_lowercase().starts_with(SERVICE_BUS)
+}
+
+/// The server and the client id of a session that admits one connection at a time, if the type has such sessions.
+pub(in crate::pluggable) fn exclusive_session<'a>(
+    type_name: &str,
+    settings: &'a BTreeMap<String, String>,
+) -> Option<(&'a str, &'a str)> {
+    if !MQTT.iter().any(|known| known.eq_ignore_ascii_case(type_name)) {
+        return None;
+    }
+    let (_, url) = settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("url"))?;
+    let server = url.split_once("://")?.1.rsplit('@').next()?;
+    Some((server, settings.get(CONSUMER_ID)?.as_str()))
 }
 
 /// Where a state store with these settings has its keys. It stays the same when a password changes.

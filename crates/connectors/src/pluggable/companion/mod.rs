@@ -17,7 +17,9 @@ mod output;
 mod process;
 
 pub use catalog::has_type;
-pub(super) use catalog::{carries_metadata, has_consumer_groups, has_dead_letters, location};
+pub(super) use catalog::{
+    carries_metadata, exclusive_session, has_consumer_groups, has_dead_letters, location,
+};
 pub use launch::Launch;
 pub(super) use process::{Process, Processes};
 
