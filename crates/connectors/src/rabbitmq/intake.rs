@@ -177,14 +177,17 @@ impl Intake {
         drop(self.server().request(closing).await);
     }
 
-    /// Those of [`INTAKES`] that have this queue.
     fn siblings(&self) -> Vec<Arc<Self>> {
-        let system = self.server().access.system();
+        Self::of_temporary_queue(self.server(), &self.terms.queue)
+    }
+
+    /// Those of [`INTAKES`] that have `queue`, the oldest first.
+    pub(super) fn of_temporary_queue(server: &Server, queue: &ShortString) -> Vec<Arc<Self>> {
+        let system = server.access.system();
         let mut intakes = lock(&INTAKES);
         intakes.retain(|it| it.strong_count() > 0);
         let all = intakes.iter().filter_map(Weak::upgrade);
-        all.filter(|it| it.terms.queue == self.terms.queue && it.server().access.system() == system)
-            .collect()
+        all.filter(|it| it.terms.queue == *queue && it.server().access.system() == system).collect()
     }
 
     pub(super) fn make_room(&self) {

@@ -25,6 +25,7 @@ pub(super) fn short(what: &str, text: &str) -> Result<ShortString, Fault> {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Exchange {
     pub(super) name: ShortString,
     pub(super) kind: ExchangeKind,
@@ -48,7 +49,7 @@ impl Exchange {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Queue {
     pub(super) name: ShortString,
     pub(super) durable: bool,
@@ -129,6 +130,7 @@ impl Routing {
 }
 
 /// Where a queue sends the messages that its consumers reject.
+#[derive(Clone)]
 pub(super) struct DeadLetters {
     pub(super) exchange: Exchange,
     pub(super) queue: Queue,
