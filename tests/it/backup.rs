@@ -113,6 +113,41 @@ fn a_restored_store_repeats_no_configuration_version_and_no_schema_id() -> Resul
 }
 
 #[test]
+fn a_generation_without_its_manifest_is_not_skipped_silently() -> Result<()> {
+    let folder = Folder::new("backup-manifest")?;
+    let path = |name: &str| folder.join(name).to_string_lossy().into_owned();
+    let [data, archive, target, earlier] = ["data", "archive", "target", "earlier"].map(path);
+    let [older, newer] = [1, 2].map(|it| format!("{it:020}-{it}-0"));
+    folder.write("archive/ARCHIVE", "")?;
+    let node = start(data.as_ref())?;
+    let back_up = |generation: &str, value| {
+        save(&node, "k", value)?;
+        json_output(&["backup", &format!("{archive}/{generation}"), "--data-dir", &data])
+    };
+    let revision = back_up(&older, 1)?["revision"].to_string();
+    back_up(&newer, 2)?;
+    back_up(&newer, 3)?;
+    let commands: [&[&str]; 2] =
+        [&["verify", &archive], &["restore", &archive, "--data-dir", &target]];
+
+    fs::remove_file(format!("{archive}/{newer}/BACKUP"))?;
+    for command in commands {
+        let report = refused(command, 1)?;
+        ensure!(report.contains(&newer) && report.contains("--revision"), "{report}");
+    }
+    json_output(&["restore", &archive, "--data-dir", &earlier, "--revision", &revision])?;
+
+    // Now it looks like a backup that was interrupted.
+    fs::remove_file(format!("{archive}/{newer}/plans-000002"))?;
+    for command in commands {
+        let output = outrigger(command)?;
+        let notes = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success() && notes.contains(&newer), "{notes}");
+    }
+    Ok(())
+}
+
+#[test]
 fn failures_are_reported_and_leave_no_files() -> Result<()> {
     let folder = Folder::new("backup-refused")?;
     let path = |name: &str| folder.join(name).to_string_lossy().into_owned();

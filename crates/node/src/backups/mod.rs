@@ -31,6 +31,9 @@ pub enum Error {
     /// The payloads cannot be put back into their claim check.
     #[error("the payloads of a claim check cannot be put back: {0}")]
     Payloads(io::Error),
+    /// The generation of this name was complete, and its manifest is gone.
+    #[error("the generation {0} has lost its file BACKUP, and cannot be read without it")]
+    ManifestLost(String),
 }
 
 async fn blocking<T: Send + 'static>(

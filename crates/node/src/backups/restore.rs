@@ -24,6 +24,8 @@ use std::{
 
 /// The file by which a folder has a store.
 pub const FORMAT_FILE: &str = "FORMAT";
+/// How the files of incremental backups begin. The engine writes one only after a manifest.
+const INCREMENT_PREFIX: &str = "plans-";
 
 /// What is restored or verified.
 #[derive(Clone, Debug)]
@@ -64,17 +66,21 @@ pub struct Staged {
     pub folder: PathBuf,
     /// The [id](tables::Status::id) of the store that was backed up, or 0 if it had none.
     pub source_id: u64,
+    /// The newer generations that were skipped because they have no manifest.
+    pub skipped: Vec<String>,
 }
 
 impl Source {
     /// The backup that comes closest to `goal`. Generations overlap, so the newest one need not be that.
-    fn choose(&self, goal: Goal) -> Result<Backup, Error> {
+    /// Also returns the names of newer generations that may never have been finished.
+    fn choose(&self, goal: Goal) -> Result<(Backup, Vec<String>), Error> {
         let archive = match self {
-            Self::Folder(folder) => return Ok(Backup::open(folder)?),
+            Self::Folder(folder) => return Ok((Backup::open(folder)?, Vec::new())),
             Self::Archive(archive) => archive,
         };
         let mut best = None::<(Committed, Backup)>;
         let mut refusal = None;
+        let mut skipped = Vec::new();
         for generation in archive.generations()? {
             let backup = backup_in(&generation);
             let may_come_closer = match goal {
@@ -86,6 +92,13 @@ impl Source {
             match backup.reach(goal) {
                 Ok(last) if best.as_ref().is_none_or(|(best, _)| best.revision < last.revision) => {
                     best = Some((last, backup))
+                }
+                Err(BackupError::Absent { .. }) if may_come_closer => {
+                    let name = generation.name().to_owned();
+                    if backup.disk().list()?.iter().any(|it| it.starts_with(INCREMENT_PREFIX)) {
+                        return Err(Error::ManifestLost(name));
+                    }
+                    skipped.push(name);
                 }
                 Ok(_) | Err(BackupError::Absent { .. }) => {}
                 // To pass over a newer generation would silently restore less than was asked for.
@@ -99,7 +112,7 @@ impl Source {
         }
         let none =
             || refusal.unwrap_or_else(|| BackupError::Absent { path: archive.location().into() });
-        Ok(best.ok_or_else(none)?.1)
+        Ok((best.ok_or_else(none)?.1, skipped))
     }
 
     /// Reads all that a restore to the latest commit would, and returns what that is, with the number of payloads.
@@ -107,9 +120,18 @@ impl Source {
     /// # Errors
     /// The first damage.
     pub async fn verify(self) -> Result<(Verified, usize), Error> {
+        let (verified, payloads, _) = self.verify_with_skipped().await?;
+        Ok((verified, payloads))
+    }
+
+    /// Like [`Source::verify`], and also returns the [skipped generations](Staged::skipped).
+    ///
+    /// # Errors
+    /// The first damage.
+    pub async fn verify_with_skipped(self) -> Result<(Verified, usize, Vec<String>), Error> {
         blocking(move || {
-            let backup = self.choose(Goal::Latest)?;
-            Ok((backup.verify()?, payloads::verify(backup.disk())?))
+            let (backup, skipped) = self.choose(Goal::Latest)?;
+            Ok((backup.verify()?, payloads::verify(backup.disk())?, skipped))
         })
         .await
     }
@@ -129,11 +151,12 @@ impl Source {
         let latest = options.rewinds.then(|| world.wall());
         let target = folder.clone();
         let unpack = move || {
-            let backup = self.choose(goal)?;
-            Ok((backup.restore(&target, goal, latest, &*world)?, backup))
+            let (backup, skipped) = self.choose(goal)?;
+            Ok((backup.restore(&target, goal, latest, &*world)?, backup, skipped))
         };
-        let (restored, backup) = blocking(unpack).await?;
-        let mut staged = Staged { restored, unfinished: 0, missing: None, folder, source_id: 0 };
+        let (restored, backup, skipped) = blocking(unpack).await?;
+        let mut staged =
+            Staged { restored, unfinished: 0, missing: None, folder, source_id: 0, skipped };
         let local = staged.open(client.world())?;
         let space = Space::new(local.clone(), Arc::clone(client.world()));
         let prepared = staged.prepare(&space, &options).await;

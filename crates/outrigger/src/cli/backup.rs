@@ -125,11 +125,12 @@ pub(super) async fn verify(args: VerifyArgs, context: Context) -> Outcome {
     };
     let verified = match args.key.source(&location, WHAT, &context)? {
         Source::Folder(folder) if folder.join(backups::FORMAT_FILE).exists() => {
-            store::verify(&folder).map(|it| (it, 0)).map_err(Error::from)
+            store::verify(&folder).map(|it| (it, 0, Vec::new())).map_err(Error::from)
         }
-        source => source.verify().await,
+        source => source.verify_with_skipped().await,
     };
-    let (verified, payloads) = verified.map_err(|error| failure(&location, WHAT, &error))?;
+    let (verified, payloads, skipped) =
+        verified.map_err(|error| failure(&location, WHAT, &error))?;
     let store::Verified { is_backup, bytes, rows, commits, revision } = verified;
     let kind = if is_backup { "backup" } else { "data" };
     let more =
@@ -142,9 +143,19 @@ pub(super) async fn verify(args: VerifyArgs, context: Context) -> Outcome {
         "revision",
         &json!({
             "folder": location, "kind": kind, "revision": revision, "bytes": bytes, "rows": rows, "commits": commits, "payloads": payloads,
+            "skipped": skipped,
         }),
     );
+    note_skipped(&skipped);
     Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn note_skipped(generations: &[String]) {
+    for name in generations {
+        output::note(&format!(
+            "warning: skipped the newer generation {name}: it is unfinished, or has lost its file BACKUP"
+        ));
+    }
 }
 
 pub(super) fn failed(location: &str, what: &str) -> Failure {
@@ -168,6 +179,9 @@ pub(super) fn failure(location: &str, what: &str, error: &Error) -> Failure {
         Error::Backup(BackupError::Damaged { .. }) => failed.help(
             "`outrigger restore` with an earlier --revision or --time does not read that file",
         ),
+        Error::ManifestLost(_) => failed
+            .help("put that file back, from a copy or from an earlier version in the bucket")
+            .help("or accept an older state: move that generation's folder elsewhere, or restore with a --revision or --time before it"),
         Error::Payloads(_) => {
             failed.help("give the credentials for it, or name another place with --payloads-to")
         }

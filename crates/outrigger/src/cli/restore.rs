@@ -1,7 +1,7 @@
 //! `outrigger restore`: makes a new store from a backup.
 
 use super::{
-    backup::{KeyArgs, client, failed, failure},
+    backup::{KeyArgs, client, failed, failure, note_skipped},
     store::DataArgs,
 };
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
@@ -163,7 +163,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
         let data = args.data.folder(&context)?;
         (into_folder(&data, stage).await?, "dataDir", data.display().to_string())
     };
-    let Staged { restored, unfinished, missing, .. } = staged;
+    let Staged { restored, unfinished, missing, skipped, .. } = staged;
     let revision = restored.last.revision;
     let time = output::time(restored.last.time.0);
     let missing = missing.map(|it| it.to_string());
@@ -171,8 +171,9 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
         args.output.format(),
         &format!("{destination} is as it was at revision {revision}, {time}"),
         "revision",
-        &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits, "unfinished": unfinished, "missing": missing, "hosts": hosts }),
+        &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits, "unfinished": unfinished, "missing": missing, "hosts": hosts, "skipped": skipped }),
     );
+    note_skipped(&skipped);
     note_remains(unfinished, missing.as_deref());
     if choice.revoke_hosts {
         output::note("the tokens of all hosts are revoked: make new ones with --host");

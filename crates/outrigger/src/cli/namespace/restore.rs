@@ -2,7 +2,7 @@
 
 use super::{Named, copy_progress};
 use crate::cli::{
-    backup::{KeyArgs, client, failed, failure},
+    backup::{KeyArgs, client, failed, failure, note_skipped},
     restore::{PointArgs, note_remains},
     restored::store_failed,
     store::{audit, check_confirmed},
@@ -60,6 +60,7 @@ pub(super) async fn run(args: &RestoreArgs, store: &Space, context: &Context) ->
     let restored = restore_through(folder.clone(), args, store, context).await;
     drop(fs::remove_dir_all(folder));
     let staged = restored?;
+    note_skipped(&staged.skipped);
     note_remains(staged.unfinished, staged.missing.map(|it| it.to_string()).as_deref());
     for grant in namespace.grants.iter().filter(|it| it.to == *name) {
         if let Some(Granted::Topic(topic)) = &grant.granted {
