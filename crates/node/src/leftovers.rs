@@ -111,7 +111,7 @@ pub(crate) async fn refuse_start(
 
 /// Whether another runtime of the app with the storage name `app` answers.
 /// This one has had no heartbeats yet, and the registry also has crashed processes.
-async fn runs_elsewhere(node: &Node, app: &str) -> bool {
+pub(crate) async fn runs_elsewhere(node: &Node, app: &str) -> bool {
     let (Some(peers), Ok(Some(space))) = (node.engines.peers(), node.engines.durable()) else {
         return false;
     };

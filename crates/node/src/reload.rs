@@ -443,7 +443,8 @@ async fn prepare(
     let queues =
         Box::pin(handover::prepare(known.sidecar.host(), &previous, &built.components, &loaded))
             .await?;
-    components::stand_in::record_external(node, &built.unrecorded).await?;
+    let occasion = components::stand_in::Occasion::Reload;
+    components::stand_in::record_external(node, &built.unrecorded, occasion).await?;
     built.issues.extend(issues);
     Ok(Prepared { loaded, configuration, built, referred, queues })
 }

@@ -649,7 +649,9 @@ async fn first_build(node: &Node, settings: &AppSettings) -> Result<(Staged, Bui
     Resolution::read(&configuration, &node.world)?;
     let loaded = node.resources.read(&settings.resources);
     let built = Box::pin(components::build(node, settings, &configuration, &loaded, None)).await?;
-    components::stand_in::record_external(node, &built.unrecorded).await?;
+    let app = outrigger_server::storage_name(&settings.namespace, &settings.id);
+    let occasion = components::stand_in::Occasion::Start(&app);
+    components::stand_in::record_external(node, &built.unrecorded, occasion).await?;
     Ok((Staged { loaded, configuration, issues }, built))
 }
 

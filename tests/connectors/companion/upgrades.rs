@@ -106,6 +106,28 @@ fn instances_agree_on_a_stand_in_that_is_still_empty() -> Result<()> {
 }
 
 #[test]
+fn a_store_moves_only_while_no_instance_runs() -> Result<()> {
+    const REFUSAL: &str = "while an instance of the app is running";
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    let mut running = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
+    assert!(saves(&running, "a"));
+    running.home.write("resources/c.yaml", &moved)?;
+    eventually("the refusal", || running.log().contains(REFUSAL).then_some(()));
+    ensure!(running.log().contains("--app-id idle"), "{}", running.log());
+    ensure_refused(new_node(&double, &moved)?, REFUSAL)?;
+    assert!(has(&running, "a"));
+    running.stop()?;
+
+    let mut first = new_node(&double, &moved)?.launch()?;
+    let second = new_node(&double, &moved)?.ready()?;
+    first.wait_ready()?;
+    assert!(saves(&first, "b") && has(&second, "b") && !has(&second, "a"));
+    Ok(())
+}
+
+#[test]
 fn a_new_node_does_not_replace_a_redis_with_an_empty_store() -> Result<()> {
     let double = Double::new()?;
     let host = format!("127.0.0.1:{}", ports::free());

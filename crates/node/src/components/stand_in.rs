@@ -3,6 +3,7 @@
 //! The first runtime that serves a component records its choice in the store, and the others follow it, whatever listens
 //! by then. A record changes in one direction only: to the external system, by the entry `embedded: "false"`. So a copy of
 //! that choice in the [data folder](super::served_externally) is never stale, and serves during an outage of the store.
+//! Only the start of an app that runs nowhere else makes that move, because other instances would keep writing to the embedded store.
 //!
 //! A type that earlier releases served uses its server whenever that listens. Its record only prevents an empty stand-in.
 
@@ -11,7 +12,10 @@ use super::{
     backend::{self, Choice},
     listens,
 };
-use crate::{Node, logging::NOTICE, resources::is_in_dapr_home, settings::node::ComponentsMode};
+use crate::{
+    Node, leftovers::runs_elsewhere, logging::NOTICE, resources::is_in_dapr_home,
+    settings::node::ComponentsMode,
+};
 use outrigger_command::failure::Failure;
 use outrigger_events::is_broker_used;
 use outrigger_kernel::Deadline;
@@ -112,7 +116,6 @@ impl Builder<'_> {
 
     /// Follows the record, or makes it. A start waits for the store, because a guess could split the data.
     async fn agree(&self, component: &Component) -> Result<Choice, Failure> {
-        let name = &component.head.name;
         let space = self.node.engines.space(Backend::Engine)?;
         loop {
             let has_server = !is_in_dapr_home(&component.origin)
@@ -124,29 +127,75 @@ impl Builder<'_> {
             if self.assembly.previous.is_some() || matches!(error, TransactError::Corrupt(_)) {
                 return self.choice_in_use(component).ok_or_else(|| unusable(component, &error));
             }
-            tracing::warn!(target: NOTICE, "waiting for the store, which records where {name} has its data: {error}");
-            self.node.world.sleep(RETRY_PAUSE).await;
+            wait_for_store(self.node, component, error).await;
         }
     }
 }
 
+async fn wait_for_store(node: &Node, component: &Component, error: RecordError) {
+    let name = &component.head.name;
+    tracing::warn!(target: NOTICE, "waiting for the store, which records where {name} has its data: {error}");
+    node.world.sleep(RETRY_PAUSE).await;
+}
+
+/// When an app begins to use its components.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Occasion<'a> {
+    /// The start of the app with this storage name.
+    Start(&'a str),
+    Reload,
+}
+
 /// Records that an app is about to use the external systems of `components`. A command such as `state copy` does not.
-pub(crate) async fn record_external(node: &Node, components: &[Component]) -> Result<(), Failure> {
+pub(crate) async fn record_external(
+    node: &Node,
+    components: &[Component],
+    occasion: Occasion<'_>,
+) -> Result<(), Failure> {
     for component in components {
-        let name = &component.head.name;
-        // External components work without the store. The next start or reload tries again.
         let Ok(space) = node.engines.space(Backend::Engine) else { break };
-        match Box::pin(choose_external(&space, component)).await {
-            Ok(Choice::External) => {
-                node.engines.served_externally().remember(&folder_line(component));
-            }
-            Ok(Choice::Embedded) => return Err(not_moved(component)),
-            Err(error) => {
-                tracing::warn!(%error, "cannot record in the store that {name} is served by an external system");
-            }
-        }
+        Box::pin(record_one(node, &space, component, occasion)).await?;
     }
     Ok(())
+}
+
+async fn record_one(
+    node: &Node,
+    space: &Space,
+    component: &Component,
+    occasion: Occasion<'_>,
+) -> Result<(), Failure> {
+    let name = &component.head.name;
+    let may_be_move = asks_to_move(component) && backend::is_late_addition(&component.type_name);
+    loop {
+        let mut outcome = Box::pin(choose_external(space, component, false)).await;
+        if let Occasion::Start(app) = occasion
+            && asks_to_move(component)
+            && matches!(outcome, Ok(Choice::Embedded))
+        {
+            let is_alone = !runs_elsewhere(node, app).await;
+            // The record is read again in any case: the runtime that answers may just have made the move.
+            outcome = Box::pin(choose_external(space, component, is_alone)).await;
+        }
+        let error = match outcome {
+            Ok(Choice::External) => {
+                node.engines.served_externally().remember(&folder_line(component));
+                return Ok(());
+            }
+            Ok(Choice::Embedded) => return Err(not_moved(component)),
+            Err(error) => error,
+        };
+        if !may_be_move || matches!(error, TransactError::Commit(CommitError::Full(_))) {
+            // External components work without the store. The next start or reload tries again.
+            tracing::warn!(%error, "cannot record in the store that {name} is served by an external system");
+            return Ok(());
+        }
+        if matches!(occasion, Occasion::Reload) || matches!(error, TransactError::Corrupt(_)) {
+            return Err(unusable(component, &error));
+        }
+        // After a move without a record, the nodes that start later would be refused.
+        wait_for_store(node, component, error).await;
+    }
 }
 
 /// The recorded choice, which is made now if there is none. Earlier releases have left data, but no record.
@@ -172,8 +221,12 @@ async fn choose_once(
     Ok(choice(outcome?.0))
 }
 
-/// Records the external system, unless that is a move which `component` does not ask for. Returns the recorded choice.
-async fn choose_external(space: &Space, component: &Component) -> Result<Choice, RecordError> {
+/// Records the external system, unless that is a move and `may_move` is false. Returns the recorded choice.
+async fn choose_external(
+    space: &Space,
+    component: &Component,
+    may_move: bool,
+) -> Result<Choice, RecordError> {
     let choosing = space.transact(deadline(space), |tx| async move {
         let key = key(component);
         let recorded = tx.get::<_, _, DataError>(&IS_EXTERNAL, &key).await?;
@@ -184,7 +237,7 @@ async fn choose_external(space: &Space, component: &Component) -> Result<Choice,
                     && has_data(space, component).await?
             }
         };
-        if is_embedded && !asks_to_move(component) {
+        if is_embedded && !may_move {
             return Ok::<_, RecordError>(Choice::Embedded);
         }
         tx.put(&IS_EXTERNAL, &key, &true, None);
@@ -207,14 +260,27 @@ async fn has_data(space: &Space, component: &Component) -> Result<bool, RecordEr
 
 fn not_moved(component: &Component) -> Failure {
     let name = &component.head.name;
-    let first = if Block::of(&component.type_name) == Some(Block::State) {
-        format!("stop all instances, run `outrigger state copy embedded:{name} {name}`")
+    let reason = if asks_to_move(component) {
+        "it cannot leave the embedded store while an instance of the app is running"
     } else {
-        "let the subscribers handle the waiting events, stop all instances".to_owned()
+        "`outrigger run` keeps its data in the embedded store"
     };
-    unusable(component, &"`outrigger run` keeps its data in the embedded store")
-        .help(format!("to use that data, add the entry {EMBEDDED}: \"true\""))
-        .help(format!("to move, {first}, and set that entry to \"false\""))
+    let failure = unusable(component, &reason)
+        .help(format!("to use the embedded data, set the entry {EMBEDDED}: \"true\""));
+    let last = "and start them with that entry set to \"false\"";
+    if Block::of(&component.type_name) == Some(Block::State) {
+        failure
+            .help(format!("to move, stop all instances, run `outrigger state copy embedded:{name} {name}`, {last}"))
+            .help("if the instances are the nodes of a cluster, run `outrigger run --app-id idle --data-dir DIR` on each during the copy")
+    } else {
+        failure
+            .help(format!(
+                "to move, let the subscribers handle the waiting events, stop all instances, {last}"
+            ))
+            .help(format!(
+                "if delayed events are waiting, also add the entry adopts: \"embedded:{name}\""
+            ))
+    }
 }
 
 fn asks_to_move(component: &Component) -> bool {
