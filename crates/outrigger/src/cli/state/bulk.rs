@@ -139,7 +139,7 @@ pub(super) fn decrypt(
 }
 
 pub(super) fn failed(store: &str, what: &str, why: &dyn std::fmt::Display) -> Failure {
-    Failure::new("OUTR-0030", Exit::Failed, format!("{store} cannot be {what}"))
-        .why(why)
-        .help("what was written stays; run the same command again to go on")
+    Failure::new("OUTR-0030", Exit::Failed, format!("{store} cannot be {what}")).why(why).help(
+        "what was written stays; if the cause can be removed, run the same command again to go on",
+    )
 }
