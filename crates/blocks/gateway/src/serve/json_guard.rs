@@ -21,16 +21,13 @@ pub(super) fn is_avoided(site: &Site, asked: &Asked<'_>, entry: &Entry) -> bool 
     let method = FoldedPath::new(path.as_str());
     let is_own = |backend: &Backend| rule.backends.iter().any(|own| own.name == backend.name);
     let is_open = rule.policies.iter().all(|it| !it.is_restricted);
-    let has_json_path = serves(entry, method.as_str());
-    // Of two rules for a JSON path, the narrower one decides. A rule for gRPC paths alone may have another kind of login.
-    let gives_way = |other: &Entry| {
-        if has_json_path { other.precedence() < entry.precedence() } else { is_open }
-    };
+    // An open rule wins only where it also decides about the method's JSON requests.
+    let never_wins = is_open && !serves(entry, method.as_str());
     let hosts = patterns(asked.host).filter_map(|it| site.hosts.0.get(it));
     hosts.flat_map(|it| &it.all).any(|other| {
         other.rule.backends.iter().any(is_own)
             && rule.lacks_guard_of(&other.rule)
-            && gives_way(other)
+            && (never_wins || other.precedence() < entry.precedence())
             && serves(other, method.as_str())
     })
 }
