@@ -140,9 +140,12 @@ impl RabbitMq {
     /// When it cannot be started.
     pub fn restart(&mut self) -> Result<()> {
         self.process = Some(Process::spawn(&self.command("rabbitmq-server")?, self.folder.path())?);
-        let listens =
-            wait::poll(STARTS_WITHIN, || TcpStream::connect(("127.0.0.1", self.port)).ok());
-        listens.map(drop).with_context(|| format!("RabbitMQ has not started:\n{}", self.log()))
+        // It listens a moment before it has started, and until then takes its queues to be down.
+        let started = wait::poll(STARTS_WITHIN, || {
+            self.log().find("Server startup complete")?;
+            TcpStream::connect(("127.0.0.1", self.port)).ok()
+        });
+        started.map(drop).with_context(|| format!("RabbitMQ has not started:\n{}", self.log()))
     }
 
     /// Ends it as a power cut would.
