@@ -88,10 +88,8 @@ async fn a_queue_has_daprs_declaration_and_a_different_one_is_refused() -> Resul
     for made in [queue, get("queues/%2F/dlq-app-declared")?, get("exchanges/%2F/declared")?] {
         ensure!(made["durable"] == true && made["auto_delete"] == true, "{made}");
     }
-    subscribe(&broker(&[entries[0], entries[1], PERMANENT]), wanted, &recorder).await?;
-    let wanted = options("lasting", &[]);
     subscribe(&broker(&[entries[0], entries[1], PERMANENT]), wanted.clone(), &recorder).await?;
-    let refused = subscribe(&broker(&[entries[0], PERMANENT]), wanted, &recorder).await.err();
+    let refused = subscribe(&broker(&entries[..1]), wanted, &recorder).await.err();
     assert!(refused.context("it is accepted")?.to_string().contains("x-max-length"));
     Ok(())
 }
@@ -312,25 +310,6 @@ async fn a_temporary_queue_keeps_its_order_through_a_reload() -> Result<()> {
     old.stop(SOON).await;
     let _new = subscribe(&self::broker(&[ORDERED]), options("kept", &[]), &recorder).await?;
     assert_eq!(recorder.received(3).await?, ["1", "2", "3"]);
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_temporary_queue_keeps_its_definition_and_its_events_through_a_reload() -> Result<()> {
-    let mut options = options("redefined", &[]);
-    options.retry.max_retries = Some(0);
-    subscribe(&broker(&[]), options.clone(), &Recorder::acks(0)).await?.stop(SOON).await;
-    publish(&broker(&[]), "redefined", &["bad"]).await?;
-    for entry in [("enableDeadLetter", "true"), ("queueType", "quorum")] {
-        let is_last = entry.0 == "queueType";
-        let recorder =
-            if is_last { Recorder::acks(0) } else { Recorder::new(20, |_| Verdict::retry("no")) };
-        let broker = broker(&[entry]);
-        let handle = subscribe(&broker, options.clone(), &recorder).await?;
-        let attempt = if is_last { 0 } else { 2 };
-        eventually(entry.0, || recorder.texts().into_iter().nth(attempt));
-        handle.stop(SOON).await;
-    }
     Ok(())
 }
 

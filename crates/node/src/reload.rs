@@ -9,6 +9,7 @@
 
 mod fed;
 pub(crate) mod handover;
+mod queue_definitions;
 mod trial;
 mod unfinished;
 
@@ -425,14 +426,15 @@ async fn prepare(
     issues: Vec<Issue>,
 ) -> Result<Prepared, Failure> {
     let previous = known.sidecar.host().components.load_full();
+    let app = known.sidecar.settings();
+    queue_definitions::refuse_change(
+        &previous.registered,
+        known.loaded.applying(&app.id, &app.namespace),
+        loaded.applying(&app.id, &app.namespace),
+    )?;
     let secrets = known.sidecar.secrets();
-    let building = components::build(
-        node,
-        known.sidecar.settings(),
-        &configuration,
-        &loaded,
-        Some((&*previous, &*secrets)),
-    );
+    let building =
+        components::build(node, app, &configuration, &loaded, Some((&*previous, &*secrets)));
     let mut built = Box::pin(building).await?;
     if !node.settings.allows_leftovers {
         let host = known.sidecar.host();

@@ -65,11 +65,15 @@ pub(super) struct Target {
 impl Target {
     /// Whether the two would keep taking a session from each other.
     fn competes_with(&self, other: &Self) -> bool {
-        // A binding has a session for each direction that it uses, so two bindings may well share an id.
-        let may_compete = self.services.contains(&PUBSUB) || self.component == other.component;
+        let Some((process, (server, id))) = self.session() else { return false };
+        let Some((other_process, (other_server, other_id))) = other.session() else { return false };
+        // A changed component may only spell its server differently. Two bindings may well share an id, since each has a
+        // session for each direction that it uses.
+        let may_compete = self.component == other.component
+            || (self.services.contains(&PUBSUB) && server == other_server);
         may_compete
+            && (process, id) == (other_process, other_id)
             && self.services.iter().any(|service| other.services.contains(service))
-            && self.session().is_some_and(|session| other.session() == Some(session))
     }
 
     fn session(&self) -> Option<(&Arc<Process>, (&str, &str))> {

@@ -18,7 +18,9 @@ pub(super) enum Fault {
     Timeout,
     #[error("RabbitMQ blocks publishers, because it has a memory or disk alarm")]
     Blocked,
-    #[error("RabbitMQ has another definition ({0}): change the metadata to match it, or delete it")]
+    #[error(
+        "RabbitMQ has another definition ({0}): change the metadata to match it, or delete it once it is empty"
+    )]
     Conflict(String),
     #[error("RabbitMQ refuses: {0}")]
     Refused(String),

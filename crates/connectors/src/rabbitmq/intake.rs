@@ -16,7 +16,7 @@ use super::{
     message::{Outgoing, earlier_deliveries, received},
     publisher::{Destination, Publisher},
     server::Server,
-    topology::{DeadLetters, Routing},
+    topology::{DeadLetters, Routing, is_queue_missing},
 };
 use futures_util::StreamExt;
 use lapin::{
@@ -162,6 +162,10 @@ impl Intake {
                 return;
             }
             let restored = Box::pin(routing.restore(server)).await;
+            // The server cancels no consumer when it deletes a queue whose node counts as down.
+            if restored.as_ref().is_err_and(is_queue_missing) {
+                return self.close().await;
+            }
             // The consumer goes on, since its end might delete the queue.
             if !has_failed && let Err(error) = &restored {
                 let queue = self.terms.queue.as_str();
@@ -177,17 +181,14 @@ impl Intake {
         drop(self.server().request(closing).await);
     }
 
+    /// Those of [`INTAKES`] that have this queue.
     fn siblings(&self) -> Vec<Arc<Self>> {
-        Self::of_temporary_queue(self.server(), &self.terms.queue)
-    }
-
-    /// Those of [`INTAKES`] that have `queue`, the oldest first.
-    pub(super) fn of_temporary_queue(server: &Server, queue: &ShortString) -> Vec<Arc<Self>> {
-        let system = server.access.system();
+        let system = self.server().access.system();
         let mut intakes = lock(&INTAKES);
         intakes.retain(|it| it.strong_count() > 0);
         let all = intakes.iter().filter_map(Weak::upgrade);
-        all.filter(|it| it.terms.queue == *queue && it.server().access.system() == system).collect()
+        all.filter(|it| it.terms.queue == self.terms.queue && it.server().access.system() == system)
+            .collect()
     }
 
     pub(super) fn make_room(&self) {

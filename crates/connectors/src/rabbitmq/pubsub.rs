@@ -2,7 +2,7 @@
 
 use super::{
     fault::Fault,
-    intake::{Intake, Terms},
+    intake::Terms,
     message::{self, EXPIRES, Outgoing, PROPERTY_PREFIX, TRANSIENT, entry, text_value},
     options::{Options, Subscription},
     publisher::{Destination, Publisher},
@@ -52,14 +52,6 @@ enum Route {
     Redrive(ShortString),
     /// A redrive for a group whose queue is not known here.
     RedriveToAll,
-}
-
-/// A queue as it exists.
-struct Declared {
-    queue: Queue,
-    dead_letters: Option<DeadLetters>,
-    is_auto_deleted: bool,
-    is_single_active: bool,
 }
 
 impl RabbitBroker {
@@ -219,52 +211,18 @@ impl RabbitBroker {
         Ok(letters)
     }
 
-    async fn declare(&self, mut queue: Queue, with_dead_letters: bool) -> Result<Declared, Fault> {
-        let mut dead_letters = None;
-        if with_dead_letters {
-            dead_letters = Some(self.add_dead_letters(&mut queue).await?);
-        }
-        let is_auto_deleted = queue.declare(self.server()).await?;
-        let is_single_active = self.subscription.is_single_active;
-        Ok(Declared { queue, dead_letters, is_auto_deleted, is_single_active })
-    }
-
-    /// Goes on with the definition that a temporary queue had before a reload. The new one needs the queue to end, with its events.
-    async fn keep_former(&self, name: &ShortString, conflict: String) -> Result<Declared, Fault> {
-        let server = self.server();
-        let intakes = Intake::of_temporary_queue(server, name);
-        let Some(Terms { routing: Some(routing), dead_letters, is_single_active, .. }) =
-            intakes.last().map(|it| &it.terms)
-        else {
-            return Err(Fault::Conflict(conflict));
-        };
-        let is_auto_deleted = routing.queue.declare(server).await?;
-        tracing::warn!(
-            "the temporary queue {name} keeps its former definition ({conflict}): to apply the new one, stop publishing, let the queue run empty, and stop all instances of the app once {}",
-            server.context.origin()
-        );
-        Ok(Declared {
-            queue: routing.queue.clone(),
-            dead_letters: dead_letters.clone(),
-            is_auto_deleted,
-            is_single_active: *is_single_active,
-        })
-    }
-
     async fn open_reader(&self, topic: &str, group: &str) -> Result<QueueReader, Fault> {
         let server = self.server();
         let options = &*self.options;
         let is_tail = group.starts_with(TAIL_GROUP);
         let exchange = self.exchange(topic)?;
         let keys = self.routing_keys(group)?;
-        let wanted = self.queue(topic, group)?;
-        let name = wanted.name.clone();
-        let wants_dead_letters = options.has_dead_letters && !is_tail;
-        let declared = match Box::pin(self.declare(wanted, wants_dead_letters)).await {
-            Err(Fault::Conflict(conflict)) => Box::pin(self.keep_former(&name, conflict)).await?,
-            other => other?,
-        };
-        let Declared { queue, dead_letters, is_auto_deleted, is_single_active } = declared;
+        let mut queue = self.queue(topic, group)?;
+        let mut dead_letters = None;
+        if options.has_dead_letters && !is_tail {
+            dead_letters = Some(self.add_dead_letters(&mut queue).await?);
+        }
+        let is_auto_deleted = queue.declare(server).await?;
         queue.bind(server, &exchange, &keys).await?;
         let is_new = self.remember(topic, group, &queue.name);
         if is_new && is_auto_deleted && !is_tail && options.auto_delete != Some(true) {
@@ -279,6 +237,7 @@ impl RabbitBroker {
             self.subscription.in_flight.saturating_mul(if options.is_ordered { 1 } else { 2 });
         let system = server.access.system();
         let source = Source { system, topic: topic.to_owned(), group: queue.name.to_string() };
+        let is_single_active = self.subscription.is_single_active;
         let is_classic = !self.subscription.is_quorum.unwrap_or(options.is_quorum);
         // Events that go back to such a queue can be overtaken by those that another consumer has got already.
         let guards_order =
@@ -293,8 +252,7 @@ impl RabbitBroker {
             },
             reads_past_failures: !options.is_ordered && !is_single_active,
             is_auto_deleted,
-            // A queue that has no dead-letter exchange yet would discard a rejected event.
-            requeues: wants_dead_letters && dead_letters.is_none(),
+            requeues: false,
             is_single_active,
             returns_first: guards_order,
             dead_letters,

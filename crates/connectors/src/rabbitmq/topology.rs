@@ -25,7 +25,6 @@ pub(super) fn short(what: &str, text: &str) -> Result<ShortString, Fault> {
     }
 }
 
-#[derive(Clone)]
 pub(super) struct Exchange {
     pub(super) name: ShortString,
     pub(super) kind: ExchangeKind,
@@ -49,7 +48,7 @@ impl Exchange {
     }
 }
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct Queue {
     pub(super) name: ShortString,
     pub(super) durable: bool,
@@ -129,8 +128,13 @@ impl Routing {
     }
 }
 
+/// Whether a request has failed because its queue does not exist.
+pub(super) fn is_queue_missing(fault: &Fault) -> bool {
+    let Fault::Client(error) = fault else { return false };
+    matches!(refusal(error), Some((AMQPSoftError::NOTFOUND, text)) if text.contains("no queue"))
+}
+
 /// Where a queue sends the messages that its consumers reject.
-#[derive(Clone)]
 pub(super) struct DeadLetters {
     pub(super) exchange: Exchange,
     pub(super) queue: Queue,
