@@ -115,20 +115,12 @@ impl Source {
         Ok((best.ok_or_else(none)?.1, skipped))
     }
 
-    /// Reads all that a restore to the latest commit would, and returns what that is, with the number of payloads.
+    /// Reads all that a restore to the latest commit would, and returns what that is, with the number of payloads and the
+    /// [skipped generations](Staged::skipped).
     ///
     /// # Errors
     /// The first damage.
-    pub async fn verify(self) -> Result<(Verified, usize), Error> {
-        let (verified, payloads, _) = self.verify_with_skipped().await?;
-        Ok((verified, payloads))
-    }
-
-    /// Like [`Source::verify`], and also returns the [skipped generations](Staged::skipped).
-    ///
-    /// # Errors
-    /// The first damage.
-    pub async fn verify_with_skipped(self) -> Result<(Verified, usize, Vec<String>), Error> {
+    pub async fn verify(self) -> Result<(Verified, usize, Vec<String>), Error> {
         blocking(move || {
             let (backup, skipped) = self.choose(Goal::Latest)?;
             Ok((backup.verify()?, payloads::verify(backup.disk())?, skipped))

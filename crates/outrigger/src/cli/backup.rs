@@ -127,7 +127,7 @@ pub(super) async fn verify(args: VerifyArgs, context: Context) -> Outcome {
         Source::Folder(folder) if folder.join(backups::FORMAT_FILE).exists() => {
             store::verify(&folder).map(|it| (it, 0, Vec::new())).map_err(Error::from)
         }
-        source => source.verify_with_skipped().await,
+        source => source.verify().await,
     };
     let (verified, payloads, skipped) =
         verified.map_err(|error| failure(&location, WHAT, &error))?;
@@ -181,7 +181,7 @@ pub(super) fn failure(location: &str, what: &str, error: &Error) -> Failure {
         ),
         Error::ManifestLost(_) => failed
             .help("put that file back, from a copy or from an earlier version in the bucket")
-            .help("or accept an older state: move that generation's folder elsewhere, or restore with a --revision or --time before it"),
+            .help("or accept an older state: move that generation's folder elsewhere, or restore with a --time before it"),
         Error::Payloads(_) => {
             failed.help("give the credentials for it, or name another place with --payloads-to")
         }
