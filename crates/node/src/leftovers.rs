@@ -111,16 +111,25 @@ pub(crate) async fn refuse_start(
 
 /// Whether another runtime of the app with the storage name `app` answers.
 /// This one has had no heartbeats yet, and the registry also has crashed processes.
-pub(crate) async fn runs_elsewhere(node: &Node, app: &str) -> bool {
+async fn runs_elsewhere(node: &Node, app: &str) -> bool {
+    any_runs_elsewhere(node, &|name| name == app).await
+}
+
+/// The same for all apps whose storage name `counts`.
+pub(crate) async fn any_runs_elsewhere(
+    node: &Node,
+    counts: &(dyn Fn(&str) -> bool + Sync),
+) -> bool {
     let (Some(peers), Ok(Some(space))) = (node.engines.peers(), node.engines.durable()) else {
         return false;
     };
     let asking = async {
         let mut answers = FuturesUnordered::new();
         for process in Registry::new(space).processes().await.unwrap_or_default() {
-            if process.apps.iter().any(|it| storage_name(&it.namespace, &it.id) == app) {
+            let mut apps = process.apps.iter().map(|it| storage_name(&it.namespace, &it.id));
+            if let Some(app) = apps.find(|it| counts(it)) {
                 let request = ForwardedRequest {
-                    app: app.to_owned(),
+                    app,
                     method: "GET".to_owned(),
                     uri: "/v1.0/healthz".to_owned(),
                     ..ForwardedRequest::default()

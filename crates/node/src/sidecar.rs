@@ -2,7 +2,7 @@
 
 use super::{
     BLOCKS, Node, Notice,
-    components::{self, Built, Fetched, backend::Backend},
+    components::{self, Built, Fetched, backend::Backend, stand_in},
     leftovers,
     listeners::{Listeners, Ports},
     resolution::Resolution,
@@ -141,6 +141,7 @@ impl Sidecar {
         if !node.settings.allows_leftovers {
             Box::pin(leftovers::refuse_start(node, &host, &built.components, &loaded)).await?;
         }
+        stand_in::record_external(node, &built.unrecorded, stand_in::Occasion::Start).await?;
         let state = State::new(register(&node.directory, &settings, channel.as_ref()));
         let sidecar = Arc::new(Self {
             index,
@@ -649,9 +650,6 @@ async fn first_build(node: &Node, settings: &AppSettings) -> Result<(Staged, Bui
     Resolution::read(&configuration, &node.world)?;
     let loaded = node.resources.read(&settings.resources);
     let built = Box::pin(components::build(node, settings, &configuration, &loaded, None)).await?;
-    let app = outrigger_server::storage_name(&settings.namespace, &settings.id);
-    let occasion = components::stand_in::Occasion::Start(&app);
-    components::stand_in::record_external(node, &built.unrecorded, occasion).await?;
     Ok((Staged { loaded, configuration, issues }, built))
 }
 

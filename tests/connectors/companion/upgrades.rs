@@ -107,7 +107,7 @@ fn instances_agree_on_a_stand_in_that_is_still_empty() -> Result<()> {
 
 #[test]
 fn a_store_moves_only_while_no_instance_runs() -> Result<()> {
-    const REFUSAL: &str = "while an instance of the app is running";
+    const REFUSAL: &str = "while an app of that store is running";
     let double = Double::new()?;
     let host = format!("127.0.0.1:{}", ports::free());
     let moved = store("store", &[("host", &host), ("embedded", "false")]);

@@ -3,7 +3,7 @@
 //! The first runtime that serves a component records its choice in the store, and the others follow it, whatever listens
 //! by then. A record changes in one direction only: to the external system, by the entry `embedded: "false"`. So a copy of
 //! that choice in the [data folder](super::served_externally) is never stale, and serves during an outage of the store.
-//! Only the start of an app that runs nowhere else makes that move, because other instances would keep writing to the embedded store.
+//! Only a start while no other app runs makes that move, because any of them could keep writing to the embedded store.
 //!
 //! A type that earlier releases served uses its server whenever that listens. Its record only prevents an empty stand-in.
 
@@ -13,7 +13,7 @@ use super::{
     listens,
 };
 use crate::{
-    Node, leftovers::runs_elsewhere, logging::NOTICE, resources::is_in_dapr_home,
+    Node, leftovers::any_runs_elsewhere, logging::NOTICE, resources::is_in_dapr_home,
     settings::node::ComponentsMode,
 };
 use outrigger_command::failure::Failure;
@@ -140,9 +140,8 @@ async fn wait_for_store(node: &Node, component: &Component, error: RecordError) 
 
 /// When an app begins to use its components.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Occasion<'a> {
-    /// The start of the app with this storage name.
-    Start(&'a str),
+pub(crate) enum Occasion {
+    Start,
     Reload,
 }
 
@@ -150,7 +149,7 @@ pub(crate) enum Occasion<'a> {
 pub(crate) async fn record_external(
     node: &Node,
     components: &[Component],
-    occasion: Occasion<'_>,
+    occasion: Occasion,
 ) -> Result<(), Failure> {
     for component in components {
         let Ok(space) = node.engines.space(Backend::Engine) else { break };
@@ -163,17 +162,17 @@ async fn record_one(
     node: &Node,
     space: &Space,
     component: &Component,
-    occasion: Occasion<'_>,
+    occasion: Occasion,
 ) -> Result<(), Failure> {
     let name = &component.head.name;
     let may_be_move = asks_to_move(component) && backend::is_late_addition(&component.type_name);
     loop {
         let mut outcome = Box::pin(choose_external(space, component, false)).await;
-        if let Occasion::Start(app) = occasion
+        if matches!(occasion, Occasion::Start)
             && asks_to_move(component)
             && matches!(outcome, Ok(Choice::Embedded))
         {
-            let is_alone = !runs_elsewhere(node, app).await;
+            let is_alone = !any_runs_elsewhere(node, &|_| true).await;
             // The record is read again in any case: the runtime that answers may just have made the move.
             outcome = Box::pin(choose_external(space, component, is_alone)).await;
         }
@@ -261,7 +260,7 @@ async fn has_data(space: &Space, component: &Component) -> Result<bool, RecordEr
 fn not_moved(component: &Component) -> Failure {
     let name = &component.head.name;
     let reason = if asks_to_move(component) {
-        "it cannot leave the embedded store while an instance of the app is running"
+        "it cannot leave the embedded store while an app of that store is running"
     } else {
         "`outrigger run` keeps its data in the embedded store"
     };
@@ -270,12 +269,12 @@ fn not_moved(component: &Component) -> Failure {
     let last = "and start them with that entry set to \"false\"";
     if Block::of(&component.type_name) == Some(Block::State) {
         failure
-            .help(format!("to move, stop all instances, run `outrigger state copy embedded:{name} {name}`, {last}"))
-            .help("if the instances are the nodes of a cluster, run `outrigger run --app-id idle --data-dir DIR` on each during the copy")
+            .help(format!("to move, stop all apps, run `outrigger state copy embedded:{name} {name}`, {last}"))
+            .help("if their runtimes are the nodes of a cluster, run `outrigger run --app-id idle --data-dir DIR` on each during the copy")
     } else {
         failure
             .help(format!(
-                "to move, let the subscribers handle the waiting events, stop all instances, {last}"
+                "to move, let the subscribers handle the waiting events, stop all apps, {last}"
             ))
             .help(format!(
                 "if delayed events are waiting, also add the entry adopts: \"embedded:{name}\""
