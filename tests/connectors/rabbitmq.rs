@@ -264,12 +264,12 @@ async fn a_failing_event_does_not_make_healthy_ones_run_twice() -> Result<()> {
 async fn an_event_that_waits_goes_back_and_one_in_a_handler_stays() -> Result<()> {
     let broker = broker(&[SHORT_WAIT]);
     let slow = Recorder::holding(0, &Arc::new(AtomicBool::new(true)));
-    let _one = subscribe(&broker, options("mixed", &[]), &slow).await?;
-    publish(&broker, "mixed", &["running"]).await?;
+    let _one = subscribe(&broker, options("split", &[]), &slow).await?;
+    publish(&broker, "split", &["running"]).await?;
     slow.received(1).await?;
-    publish(&broker, "mixed", &["waiting"]).await?;
+    publish(&broker, "split", &["waiting"]).await?;
     let other = Recorder::acks(0);
-    let _two = subscribe(&broker, options("mixed", &[]), &other).await?;
+    let _two = subscribe(&broker, options("split", &[]), &other).await?;
     assert_eq!(other.received(1).await?, ["waiting"]);
     Ok(())
 }

@@ -133,7 +133,7 @@ fn a_generation_without_its_manifest_is_not_skipped_silently() -> Result<()> {
     fs::remove_file(format!("{archive}/{newer}/BACKUP"))?;
     for command in commands {
         let report = refused(command, 1)?;
-        ensure!(report.contains(&newer) && report.contains("--revision"), "{report}");
+        ensure!(report.contains(&newer) && report.contains("--time"), "{report}");
     }
     json_output(&["restore", &archive, "--data-dir", &earlier, "--revision", &revision])?;
 
