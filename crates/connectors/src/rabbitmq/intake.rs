@@ -179,6 +179,8 @@ impl Intake {
     pub(super) async fn close(&self) {
         let closing = self.channel.close(REPLY_SUCCESS, ShortString::default());
         drop(self.server().request(closing).await);
+        // A deleted queue misses events until its reader fails and the next one declares it.
+        self.reader.send_replace(());
     }
 
     /// Those of [`INTAKES`] that have this queue.

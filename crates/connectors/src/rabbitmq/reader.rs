@@ -48,8 +48,8 @@ impl QueueReader {
         intake.held().is_app_down = false;
         intake.make_room();
         let mut arrivals = self.arrivals.clone();
-        let arrival =
-            async { arrivals.wait_for(|()| !intake.held().unread.is_empty()).await.is_ok() };
+        let has_news = || self.check().is_err() || !intake.held().unread.is_empty();
+        let arrival = async { arrivals.wait_for(|()| has_news()).await.is_ok() };
         let due = Deadline::after(intake.world(), CHECK_INTERVAL);
         let _waited = within(intake.world(), due, arrival).await;
         self.check()?;
