@@ -280,7 +280,8 @@ impl LockedCommand {
     }
 
     async fn release(&self, client: &Client, token: Option<u64>) -> bool {
-        let (client, body) = (client.within(RESPONSE_TIMEOUT), self.body(token));
+        let client = client.within(RESPONSE_TIMEOUT);
+        let body = self.body(token);
         let call = UnlockAlpha1::call(&client, [&self.lock_name.store]).json(&body);
         call.send("releasing").await.is_ok()
     }
