@@ -32,11 +32,13 @@ fn a_grpc_call_is_refused_only_if_its_json_path_is_guarded() -> Result<()> {
     assert!(!reaches(&app, port, "/test.echo/say/")?);
     assert!(reaches(&app, port, "/test.Other/Get")?);
     assert!(reaches(&app, port, "/grpc.health.v1.Health/Check")?);
-    let plain = guarded_by("all", &[]).replace("value: /all", "value: /");
-    let routes = plain + &guarded_by("words", &["{apiKey: {}}", AS_JSON]);
-    let (_beside, port) = in_front_of(&app, &routes)?;
-    assert!(!reaches(&app, port, "/test.Echo/Say")?);
-    assert!(reaches(&app, port, "/test.Other/Get")?);
+    for policies in [&[][..], &["{addresses: {deny: [192.0.2.0/24]}}"]] {
+        let plain = guarded_by("all", policies).replace("value: /all", "value: /");
+        let routes = plain + &guarded_by("words", &["{apiKey: {}}", AS_JSON]);
+        let (_beside, port) = in_front_of(&app, &routes)?;
+        assert!(!reaches(&app, port, "/test.Echo/Say")?);
+        assert!(reaches(&app, port, "/test.Other/Get")?);
+    }
     Ok(())
 }
 
