@@ -47,5 +47,6 @@ mod state_copy;
 mod state_reloads;
 mod state_restarts;
 mod state_stacks;
+mod subscriber_wait;
 mod triggers;
 mod two_phase;

@@ -162,7 +162,7 @@ pub enum Unpublished {
     Refused(String),
     /// The broker failed. The event may have been published.
     Failed(String),
-    /// The binding is stopping.
+    /// The event was not sent, because the binding is stopping or the broker still waits for its subscribers.
     Closed,
 }
 

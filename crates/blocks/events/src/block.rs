@@ -84,6 +84,7 @@ impl Block for EventsBlock {
     fn reload<'a>(&self, host: &'a Arc<Host>, is_attached: bool) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let components = host.components.load_full();
+            api::subscriber_wait::start(host, &components);
             if let Some(Store(space)) = host.part().get() {
                 Protections::reload(host, space).await;
             }

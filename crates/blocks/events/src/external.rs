@@ -87,6 +87,16 @@ pub trait ExternalBroker: Send + Sync + 'static {
         member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>>;
 
+    /// Whether a new group also gets the messages that were published before it existed.
+    fn keeps_for_new_groups(&self) -> bool {
+        false
+    }
+
+    /// Whether the app's group ends with its last reader, so that it can be missing after any restart.
+    fn has_temporary_groups(&self) -> bool {
+        false
+    }
+
     /// Whether a new group has chosen where it begins, and the system has yet to store that. If the runtime stopped now, the next
     /// would choose a later position, and skip the messages in between.
     fn is_storing_first_position(&self) -> bool {

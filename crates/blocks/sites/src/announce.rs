@@ -81,7 +81,9 @@ impl Site {
             };
             let trace = Trace::root(self.world(), host.settings.sampling_rate.get());
             let publishing = async {
-                Topic::find(&host, broker, topic)?.publish(event, &trace, self.deadline()).await
+                let topic = Topic::find(&host, broker, topic)?;
+                topic.check_subscribed()?;
+                topic.publish(event, &trace, self.deadline()).await
             };
             Box::pin(continuing(publishing))
                 .await

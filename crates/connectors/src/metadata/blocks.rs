@@ -89,6 +89,10 @@ const PUBSUB: &[MetadataKey] = &[
     used("namespaceScoped", "whether topics in an external system have the namespace in front"),
     used("maxInFlight", "how many events of a subscription the app handles at a time"),
     used("adopts", "the former broker whose delayed events it publishes"),
+    used(
+        "waitForSubscribers",
+        "how long stored events wait after an external broker is loaded, so that other apps can subscribe first",
+    ),
     used("deduplicationWindow", "how long message ids are remembered"),
     embedded(
         "keepHandled keepHandledCount keepHandledSize",

@@ -218,7 +218,7 @@ impl Outbox {
                     outcome =
                         Err(Stall(format!("the row with id {id} cannot be published: {why}")));
                 }
-                Err(Unpublished::Closed) => outcome = Ok(POLL),
+                Err(Unpublished::Closed) => outcome = Ok(self.lease_time() / 10),
             }
             if !matches!(outcome, Ok(Duration::ZERO)) || end.expired(world.mono()) {
                 break;

@@ -345,6 +345,10 @@ impl ExternalBroker for RabbitBroker {
         self.options.has_dead_letters
     }
 
+    fn has_temporary_groups(&self) -> bool {
+        !self.options.is_quorum && self.options.auto_delete.unwrap_or(true)
+    }
+
     fn has_id_property(&self) -> bool {
         true
     }

@@ -363,6 +363,10 @@ impl Handler for AppHandler {
         Box::pin(async move {
             let _in_flight = self.events.token();
             let host = self.host().map_err(|_| Unpublished::Closed)?;
+            // To wait here would keep the source from the app's other runtimes.
+            if outrigger_events::api::awaits_subscribers(&host, &topic.pubsub) {
+                return Err(Unpublished::Closed);
+            }
             let result = publish(&host, topic, event).await;
             *self.last_ended() = Some(host.world.mono());
             result.map_err(|fault| match fault.is_refusal() {

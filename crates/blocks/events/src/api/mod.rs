@@ -23,6 +23,7 @@ pub(crate) mod queues;
 pub(crate) mod readers;
 mod reserved;
 mod schema_check;
+pub(crate) mod subscriber_wait;
 pub mod topics;
 mod upcast;
 
@@ -35,6 +36,7 @@ pub use operation::{Topic, key_of};
 pub use problems::overdue;
 pub(crate) use pull::Pullers;
 pub use reserved::{GroupConflict, ReservedTopics};
+pub use subscriber_wait::awaits_subscribers;
 pub use upcast::upcast_all;
 
 use outrigger_server::{grpc::Rpc, http::route::Route};

@@ -283,6 +283,24 @@ impl<'a> Topic<'a> {
         })
     }
 
+    /// The broker that has the topic.
+    #[must_use]
+    pub fn broker(&self) -> &AnyBroker {
+        &self.component.broker
+    }
+
+    /// Checks that stored events may be published.
+    ///
+    /// # Errors
+    /// While the broker [awaits subscribers](AnyBroker::awaits_subscribers).
+    pub fn check_subscribed(&self) -> Result<(), Fault> {
+        if !self.broker().awaits_subscribers() {
+            return Ok(());
+        }
+        let why = "the component was just loaded, and waits for its subscribers";
+        Err(self.not_published(&PublishError::Unavailable(why.to_owned())))
+    }
+
     /// Publishes an event that has waited in the runtime's store: see [`AnyBroker::relay`].
     pub fn relay<'f>(
         &'f self,
@@ -290,6 +308,7 @@ impl<'a> Topic<'a> {
         trace: &'f Trace,
     ) -> BoxFuture<'f, Result<(), Fault>> {
         Box::pin(async move {
+            self.check_subscribed()?;
             let types = EventTypes::of(std::slice::from_ref(&event));
             let messages = [self.checked(event, trace, Self::invalid_event).await?];
             let started = self.host.world.mono();
@@ -452,6 +471,9 @@ impl<'a> Topic<'a> {
 
     /// Refuses messages that reach the broker only after their commit, if it is known to refuse them then.
     pub async fn check(&self, messages: &[NewMessage]) -> Result<(), Fault> {
+        if let Some(gate) = self.broker().gate() {
+            gate.outbox_used.cancel();
+        }
         let checked = self.component.broker.check(&self.name, messages).await;
         checked.map_err(|error| self.not_published(&error))
     }

@@ -16,7 +16,7 @@ use crate::{
     later::is_delayed,
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
     publish::check_name,
-    relay::Outgoing,
+    relay::{Gate, Outgoing},
 };
 use outrigger_kernel::{BoxFuture, DEFAULT_NAMESPACE, Deadline, World, within};
 use outrigger_keyspace::{ReadError, Space};
@@ -47,6 +47,7 @@ pub struct External {
     pub(crate) stored: Option<Arc<Stored>>,
     pub(super) groups: ServedGroups,
     pub(crate) held: Tracker<Held>,
+    pub(crate) gate: Arc<Gate>,
 }
 
 /// The features that our store adds to the external broker.
@@ -213,7 +214,13 @@ impl External {
             stored: None,
             groups: ServedGroups::default(),
             held: Tracker::default(),
+            gate: Arc::new(Gate::open()),
         }
+    }
+
+    /// Makes stored events wait for `gate`. Call it before [`External::with_store`], which starts to publish them.
+    pub(crate) fn with_gate(self, gate: Gate) -> Self {
+        Self { gate: Arc::new(gate), ..self }
     }
 
     /// Names the group of the component. Its dead letters can be redriven before it has subscribed.
@@ -243,10 +250,9 @@ impl External {
         let outgoing =
             Arc::new(Outgoing::new(space, &scoped, Arc::clone(&self.broker), dead_letters.clone()));
         let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
-        let (publishing, running) = (
-            Box::pin(Arc::clone(&outgoing).run(unscoped, closing.clone())),
-            closed.clone().drop_guard(),
-        );
+        let gate = Arc::clone(&self.gate);
+        let publishing = Box::pin(Arc::clone(&outgoing).run(unscoped, gate, closing.clone()));
+        let running = closed.clone().drop_guard();
         let task = async move {
             publishing.await;
             drop(running);

@@ -9,6 +9,7 @@
 //!
 //! Each of those reads its own records, and deletes the ones that the relay is done with. All the rest is decided here: events keep the
 //! order of their key (`batches.rs`), wait while the broker is down, and become dead letters if it keeps refusing them (`refusals.rs`).
+//! After a start they first wait for their subscribers (`gate.rs`), and meanwhile leave the work to the app's other runtimes.
 //! An event whose topic is in the store where it waits needs no relay: one commit moves it there.
 //! The outbox table of a PostgreSQL binding is the user's own: it is an input binding, whose refused rows stay there to be edited.
 
@@ -16,6 +17,7 @@ mod app_queues;
 mod batches;
 mod cipher;
 mod encrypted;
+mod gate;
 mod outbox;
 mod outgoing;
 mod refusals;
@@ -23,6 +25,7 @@ mod refusals;
 pub use app_queues::OutboxQueues;
 pub use batches::forward;
 pub use cipher::{Cipher, CipherError};
+pub(crate) use gate::Gate;
 pub(crate) use outbox::OUTBOX;
 pub use outbox::Relay;
 pub(crate) use outgoing::Outgoing;

@@ -118,6 +118,12 @@ async fn relay(broker: &Broker, queue: &str, forwarder: Forwarder) {
         }
     };
     while let Some(subscription) = until_done(world, WHAT, subscribe).await {
+        // It subscribes first, because waiting messages are found and retained through their group.
+        if forwarder.to.awaits_subscribers() {
+            subscription.pause();
+            forwarder.to.until_subscribed().await;
+            subscription.resume();
+        }
         subscription.ended().await;
         world.sleep(RETRY_DELAY).await;
     }
@@ -339,6 +345,10 @@ impl Consumer for Forwarder {
     fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
             let count = batch.len();
+            // A delivery can begin before the subscription is paused.
+            if self.to.awaits_subscribers() {
+                return vec![Verdict::Release; count];
+            }
             let scoped = batch.iter_mut().filter_map(|one| one.metadata.remove(SCOPED)).count();
             if let Some(guest) = self.guest.as_ref().filter(|_| scoped > 0) {
                 guest.cancel();

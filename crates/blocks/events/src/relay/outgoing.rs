@@ -11,7 +11,7 @@
 //! only if the owner dies, or gets no answer, before it has deleted it. An owner that keeps failing gives way, since
 //! another process may have other settings or a better connection.
 
-use super::Refusals;
+use super::{Gate, Refusals};
 use crate::{
     ExternalBroker, NewMessage, PublishError,
     external::Copies,
@@ -135,7 +135,12 @@ impl Outgoing {
 
     /// Publishes due messages until `closing`, and then finishes the batches in flight. `unscoped` is the broker's name
     /// without its namespace, if it has one.
-    pub(crate) async fn run(self: Arc<Self>, unscoped: Option<String>, closing: CancellationToken) {
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        unscoped: Option<String>,
+        gate: Arc<Gate>,
+        closing: CancellationToken,
+    ) {
         let enqueue = |(topic, message): (String, Message)| self.append(&topic, &message);
         let is_overdue = async {
             closing.cancelled().await;
@@ -143,15 +148,16 @@ impl Outgoing {
         };
         tokio::select! {
             biased;
-            () = self.take_part(&closing) => {}
+            () = self.take_part(&gate, &closing) => {}
             () = self.delayed.run(|batch| batch.into_iter().map(enqueue).collect()) => {}
             () = self.delayed.adopt(unscoped.as_deref().unwrap_or_default()), if unscoped.is_some() => {}
             () = is_overdue => {}
         }
     }
 
-    /// Is a member of the owners' group whenever messages are queued or about to be.
-    async fn take_part(self: &Arc<Self>, closing: &CancellationToken) {
+    /// Once `gate` is open, is a member of the owners' group whenever messages are queued or about to be.
+    async fn take_part(self: &Arc<Self>, gate: &Gate, closing: &CancellationToken) {
+        closing.run_until_cancelled(gate.opened.cancelled()).await;
         let Delayed { space, name, .. } = &self.delayed;
         let until_busy = |is_busy| self.delayed.until_due_within(LEAD, is_busy);
         let mut patiences = PATIENCE;

@@ -4,6 +4,7 @@ use super::{LONG, Recorder, Setup, message, numbers, options, subscribe};
 use crate::{
     AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, Relay, SubscribeError,
     later::BATCH,
+    relay::Gate,
     tables::{LATER, Later},
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
@@ -34,7 +35,12 @@ impl Remote {
 
     /// The broker in one more process.
     pub(super) fn open(self: &Arc<Self>, setup: &Setup) -> External {
+        self.open_behind(setup, Gate::open())
+    }
+
+    pub(super) fn open_behind(self: &Arc<Self>, setup: &Setup, gate: Gate) -> External {
         External::new(Arc::clone(self) as _, Arc::clone(&self.world) as _, "")
+            .with_gate(gate)
             .with_store(setup.space(), "app/b")
     }
 

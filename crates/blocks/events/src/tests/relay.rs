@@ -3,6 +3,7 @@
 use super::{Setup, delayed::Remote, machine::Machine, message, numbers};
 use crate::{
     AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, Relay, SubscribeError,
+    relay::Gate,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::Space;
@@ -216,4 +217,43 @@ async fn a_message_that_stays_refused_becomes_a_dead_letter_that_can_be_edited()
     redrive("bad").await;
     redrive("fixed").await;
     assert_eq!(remote.texts(), ["behind", "fixed"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_runtime_that_awaits_subscribers_publishes_nothing_and_holds_up_no_other() {
+    const A_WHILE: Duration = Duration::from_secs(10);
+    let setup = Setup::new();
+    let outbox = setup.broker();
+    let start = |gate| {
+        let remote = Remote::new(&setup, Duration::ZERO);
+        let to = AnyBroker::External(remote.open_behind(&setup, gate));
+        let relay = Relay::start(Arc::clone(&outbox), ("app", "t"), to.clone()).unwrap();
+        (remote, to, relay)
+    };
+    let (remote, to, relay) = start(Gate::closed(Duration::ZERO));
+    let store_events = async || {
+        setup.space().write(relay.plan(vec![message("outbox")]).await.unwrap()).await.unwrap();
+        let not_before = Some(setup.world.wall().plus(A_WHILE / 2));
+        let delayed = NewMessage { not_before, ..message("delayed") };
+        to.publish("t", vec![delayed], setup.soon()).await.unwrap();
+        setup.pass(A_WHILE).await;
+    };
+    let published_by = async |remote: &Remote| {
+        setup.pass(A_WHILE).await;
+        let mut texts = remote.texts();
+        texts.sort();
+        texts
+    };
+
+    store_events().await;
+    assert!(relay.has_messages_from(setup.world.wall()).await.unwrap());
+    let running = start(Gate::open());
+    assert_eq!(published_by(&running.0).await, ["delayed", "outbox"]);
+    drop(running);
+    setup.pass(A_WHILE).await;
+
+    store_events().await;
+    assert!(published_by(&remote).await.is_empty());
+    to.gate().unwrap().opened.cancel();
+    assert_eq!(published_by(&remote).await, ["delayed", "outbox"]);
 }

@@ -26,6 +26,9 @@ const COMPENSATES: &str = "compensates";
 /// How long one attempt waits for keys that are marked. A cancel waits for its end.
 const LOCK_ATTEMPT: Duration = Duration::from_secs(5);
 
+/// A step with less time left does not wait for its app to subscribe. It is twice the default of the longest pause between attempts.
+const TIME_TO_SPARE: Duration = Duration::from_secs(120);
+
 pub(super) struct HostActions(pub(super) Weak<Host>);
 
 /// A span below the stored span `parent`.
@@ -99,6 +102,16 @@ impl Actions for HostActions {
     }
 }
 
+/// Whether a step must not publish yet. Another runtime cannot take the step over, so a wait for the app would delay sagas in every
+/// deploy. It is therefore only for brokers that would lose the event, and must not make the step fail.
+fn awaits_subscribers(host: &Host, attempt: &Attempt<'_>, topic: &Topic<'_>) -> bool {
+    let broker = topic.broker();
+    let latest_retry = host.world.wall().plus(TIME_TO_SPARE);
+    let has_time = attempt.task.until_ms.is_none_or(|until| until > latest_retry.0);
+    broker.is_in_subscriber_delay()
+        || (broker.awaits_subscribers() && broker.has_temporary_groups() && has_time)
+}
+
 async fn publish(
     host: &Host,
     attempt: &Attempt<'_>,
@@ -108,6 +121,9 @@ async fn publish(
 ) -> Result<Json, Failure> {
     let topic = Topic::find(host, pubsub, name)
         .map_err(|it| Failure(Kind::Denied, it.message().to_owned()))?;
+    if awaits_subscribers(host, attempt, &topic) {
+        return Err(Failure(Kind::Unavailable, format!("{pubsub} waits for its subscribers")));
+    }
     let expects_reply = replies.is_some();
     if let Some(replies) =
         replies.filter(|it| !Duties::of(host).is_some_and(|duties| duties.has_read(it)))

@@ -33,6 +33,10 @@ pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) 
         while page(&space, &all).await.is_empty() {
             changes.changed().await;
         }
+        // Until this process may publish, it leaves the work to others.
+        while awaits_subscribers(&host) {
+            host.world.sleep(PAUSE).await;
+        }
     };
     if stop.run_until_cancelled(first).await.is_some() {
         let task = |slot: outrigger_work::Slot| {
@@ -45,6 +49,12 @@ pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) 
         };
         Slots::new(&space, "announcements", &app, 1).run(stop.cancelled(), task).await;
     }
+}
+
+fn awaits_subscribers(host: &Host) -> bool {
+    let components = host.components.load();
+    let mut destinations = components.workflows.iter().flat_map(|it| &it.announce);
+    destinations.any(|to| outrigger_events::api::awaits_subscribers(host, &to.pubsub))
 }
 
 async fn page(space: &Space, range: &KeyRange) -> Vec<Stored> {

@@ -216,7 +216,12 @@ impl Reconciler {
             served.retain(|one| components.get(&*one.pubsub).is_none_or(|it| is_embedded(it)));
             self.end_external();
         }
-        let failed = !held_back && self.serve(&served, desired, &channel).await;
+        let mut failed = false;
+        if !held_back {
+            let to_retry = self.serve(&served, desired, &channel).await;
+            self.note_subscribed(desired, &to_retry);
+            failed = !to_retry.is_empty();
+        }
         let waits = !held_back && !self.handovers.is_empty();
         let pause = failed.then_some(RETRY_PAUSE).or(waits.then_some(HANDOVER_PAUSE));
         self.retry_timer = pause.map(|pause| self.shared.target.world.sleep(pause));
@@ -230,6 +235,27 @@ impl Reconciler {
         self.list(&wanted, reason);
         self.shared.refusals.store(Arc::new(self.refusals.clone()));
         !failed && !waits && (held_back || self.app.asking.is_none())
+    }
+
+    /// Tells each broker whose subscriptions are all open, so that it may publish its stored events.
+    fn note_subscribed(&self, desired: &Desired, to_retry: &[Key]) {
+        if !self.is_list_complete() {
+            return;
+        }
+        let missing = to_retry.iter().chain(self.handovers.keys());
+        let incomplete = BTreeSet::from_iter(missing.map(|(pubsub, _)| &**pubsub));
+        for (name, component) in desired.components.of::<PubsubComponent>() {
+            if let Some(gate) = component.broker.gate()
+                && !incomplete.contains(name.as_str())
+            {
+                gate.app_subscribed.cancel();
+            }
+        }
+    }
+
+    /// Whether the subscriptions that the running app asks for are known.
+    fn is_list_complete(&self) -> bool {
+        self.app.is_list_known && self.app.listens && self.app.asking.is_none()
     }
 
     /// Stores the result of discovery. Without a list, the earlier subscriptions stay.
@@ -371,13 +397,13 @@ impl Reconciler {
         self.handovers.contains_key(key)
     }
 
-    /// Opens the wanted subscriptions that are missing or have changed. Returns whether one failed transiently.
+    /// Opens the wanted subscriptions that are missing or have changed. Returns those that failed transiently.
     async fn serve(
         &mut self,
         wanted: &[Arc<Subscription>],
         desired: &Desired,
         channel: &Arc<AppChannel>,
-    ) -> bool {
+    ) -> Vec<Key> {
         self.handovers.retain(|_, old| !old.left.is_cancelled());
         let mut opening = Vec::new();
         for subscription in wanted {
@@ -414,7 +440,7 @@ impl Reconciler {
             let part = join_all(part);
             opened.extend(part.await);
         }
-        let mut failed = false;
+        let mut failed = Vec::new();
         for (key, opened) in opened {
             match opened {
                 Ok(served) => {
@@ -426,7 +452,7 @@ impl Reconciler {
                     }
                 }
                 Err(refusal) => {
-                    failed |= refusal.transient;
+                    failed.extend(refusal.transient.then(|| key.clone()));
                     // Do not keep serving it with outdated settings.
                     if !refusal.transient
                         && let Some(old) = self.serving.remove(&key)
@@ -529,8 +555,7 @@ impl Reconciler {
             let refusal = self.refusals.get(&key).map_or(waiting, |(_, reason)| reason);
             one.listed((!self.serving.contains_key(&key)).then_some(refusal))
         });
-        let is_current = self.app.listens && self.app.asking.is_none();
-        let is_complete = self.app.is_list_known && is_current;
+        let is_complete = self.is_list_complete();
         self.shared.is_complete.fetch_and(is_complete, Ordering::AcqRel);
         self.shared.listed.store(Arc::new(listed.collect()));
         self.shared.is_complete.store(is_complete, Ordering::Release);

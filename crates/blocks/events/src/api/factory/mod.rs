@@ -5,6 +5,7 @@ mod retention;
 use super::{
     PUBSUB_CAPABILITIES, PubsubComponent, leftovers,
     protections::{STORE_PROTECTIONS, StoresProtections},
+    subscriber_wait,
 };
 use crate::{AnyBroker, Broker, External, ExternalBroker, external::prefixed::PrefixedTopics};
 use outrigger_command::failure::Failure;
@@ -47,10 +48,15 @@ impl Factory for PubsubFactory {
     }
 
     fn check(&self, _: &Component, settings: &Settings<'_>, is_external: bool) -> Vec<Issue> {
-        retention::issues(settings, is_external)
+        let mut issues = retention::issues(settings, is_external);
+        issues.extend(subscriber_wait::delay(settings).err());
+        issues
     }
 
     fn prepare_for_plugin(&self, settings: &mut BTreeMap<String, String>, app_id: &str) {
+        // A change of this entry must not reconnect the component, which MQTT would refuse.
+        settings
+            .retain(|name, _| !name.eq_ignore_ascii_case(subscriber_wait::WAIT_FOR_SUBSCRIBERS));
         // As in Dapr, the consumer group defaults to the app id.
         let group = settings.entry("consumerID".to_owned()).or_default();
         if group.trim().is_empty() {
@@ -144,7 +150,9 @@ fn external_broker(
     group: &str,
 ) -> Result<AnyBroker, Failure> {
     let whole = format!("{}\n{}", assembly.namespace, spec.settings.whole());
-    let mut broker = External::new(opened, assembly.world(), &whole).with_group(group);
+    let gate = subscriber_wait::gate(&*opened, subscriber_wait::delay(&spec.settings)?);
+    let mut broker =
+        External::new(opened, assembly.world(), &whole).with_group(group).with_gate(gate);
     if let Ok(space) = assembly.runtime.space(Backend::Engine) {
         // Prefixed with the app id, since other apps may use this name for another system.
         let name = format!("{}/{}", assembly.app_id, spec.name);

@@ -425,6 +425,11 @@ impl Task<'_> {
 
     /// Publishes the events of `batch` that need not wait, until the broker has accepted or refused each.
     async fn publish(&mut self, mut batch: Vec<Record>) -> Result<(), GaveUp> {
+        // Without scans, nobody would find the records that a stop leaves during this wait.
+        if self.may_scan && !batch.is_empty() && self.broker.awaits_subscribers() {
+            let subscribed = self.broker.until_subscribed();
+            self.shared.closing.run_until_cancelled(subscribed).await.ok_or(GaveUp)?;
+        }
         let mut pauses = PAUSES;
         loop {
             self.until_member().await?;

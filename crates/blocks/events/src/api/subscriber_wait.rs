@@ -1,0 +1,189 @@
+//! Opens the [gate](Gate) of each external broker: after the component's delay, and once this runtime's own subscriptions exist.
+
+use super::{PubsubComponent, Subscriptions, readers::Store};
+use crate::{AnyBroker, ExternalBroker, relay::Gate};
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::Space;
+use outrigger_resources::{Issue, Settings, spellings};
+use outrigger_server::{
+    Components, Host,
+    problems::{ListedProblem, Reported, Severity, command_line, report},
+};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+pub(super) const WAIT_FOR_SUBSCRIBERS: &str = "waitForSubscribers";
+const DELAY_MAX: Duration = Duration::from_secs(60 * 60);
+/// The limit of the wait for the runtime's own subscriptions. An app that cannot start must not keep its events from other apps.
+const OWN_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a starting app without a configured port has to listen. It may never do so.
+const PORT_WAIT: Duration = Duration::from_secs(10);
+/// The timeout of a ping, and the pause between two. A shorter wait is part of every start, and is not reported.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Reads the setting `waitForSubscribers`.
+pub(super) fn delay(settings: &Settings<'_>) -> Result<Duration, Issue> {
+    let Some(text) = settings.text(WAIT_FOR_SUBSCRIBERS) else { return Ok(Duration::ZERO) };
+    let delay = spellings::duration(text).ok().filter(|delay| *delay <= DELAY_MAX);
+    delay.ok_or_else(|| settings.malformed(WAIT_FOR_SUBSCRIBERS, "a time of up to 1h, such as 2m"))
+}
+
+/// The gate of a new `broker`.
+pub(super) fn gate(broker: &dyn ExternalBroker, delay: Duration) -> Gate {
+    if delay.is_zero() && broker.keeps_for_new_groups() {
+        Gate::open()
+    } else {
+        Gate::closed(delay)
+    }
+}
+
+/// Whether the broker of the component `pubsub` [awaits subscribers](AnyBroker::awaits_subscribers).
+#[must_use]
+pub fn awaits_subscribers(host: &Host, pubsub: &str) -> bool {
+    let components = host.components.load();
+    components.of::<PubsubComponent>().get(pubsub).is_some_and(|it| it.broker.awaits_subscribers())
+}
+
+/// Starts the wait for each broker of `components` that is new.
+pub(crate) fn start(host: &Arc<Host>, components: &Components) {
+    let brokers = components.of::<PubsubComponent>().values();
+    for component in brokers.filter(|it| it.broker.awaits_subscribers()) {
+        let AnyBroker::External(external) = &component.broker else { continue };
+        external.gate.start.call_once(|| {
+            let wait = Wait {
+                host: Arc::downgrade(host),
+                world: Arc::clone(&host.world),
+                store: host.part().get().map(|Store(space)| space.clone()),
+                pubsub: Arc::clone(&component.name),
+                gate: Arc::clone(&external.gate),
+                may_find_port: host.app.is_some() && !host.health.is_ready(),
+            };
+            drop(host.world.spawn("wait for subscribers", Box::pin(wait.run())));
+        });
+    }
+}
+
+struct Wait {
+    host: Weak<Host>,
+    world: Arc<dyn World>,
+    store: Option<Space>,
+    pubsub: Arc<str>,
+    gate: Arc<Gate>,
+    /// Whether the runtime is starting an app, whose port it detects if none is configured.
+    may_find_port: bool,
+}
+
+impl Wait {
+    async fn run(mut self) {
+        let store = self.store.take();
+        let stages = async {
+            // Nothing subscribes while the store is on hold, as after a restore.
+            if let Some(store) = store {
+                store.while_held().await;
+            }
+            self.wait_for_delay().await;
+            self.wait_for_port().await;
+            self.wait_for_own_subscriptions().await;
+            self.gate.opened.cancel();
+        };
+        tokio::select! {
+            biased;
+            () = stages => {}
+            // A reload has replaced the broker, and nothing publishes to it any more.
+            () = self.poll_until(|_| Arc::strong_count(&self.gate) == 1) => {}
+        }
+    }
+
+    async fn wait_for_delay(&self) {
+        let delay = self.gate.delay;
+        if !delay.is_zero() {
+            let cause = format!("the component sets {WAIT_FOR_SUBSCRIBERS} to {delay:?}");
+            tracing::warn!(
+                pubsub = &*self.pubsub,
+                "outbox events, delayed events and saga steps wait, because {cause}"
+            );
+            let _listed = self.report(&cause);
+            self.world.sleep(delay).await;
+        }
+        self.gate.delay_over.cancel();
+    }
+
+    async fn wait_for_port(&self) {
+        if self.may_find_port {
+            // A script that uses an outbox may end at any moment, and its events would then wait for its next run.
+            let waiting = self.gate.outbox_used.run_until_cancelled(self.poll_until(has_port));
+            self.within(PORT_WAIT, waiting).await;
+        }
+    }
+
+    async fn wait_for_own_subscriptions(&self) {
+        let pubsub = &*self.pubsub;
+        let subscribed = || self.poll_until(|host| !self.is_subscribing(host));
+        if self.within(PING_INTERVAL, subscribed()).await.is_some() {
+            return;
+        }
+        tracing::info!(
+            pubsub,
+            "outbox events and delayed events wait until the app has subscribed"
+        );
+        let _listed = self.report("the app or one of its triggers has not subscribed yet");
+        tokio::select! {
+            biased;
+            () = subscribed() => {}
+            () = self.until_reachable_for(OWN_WAIT_MAX) => {
+                tracing::warn!(pubsub, "the app has not subscribed within {OWN_WAIT_MAX:?}; outbox events and delayed events are now published to the subscribers that exist. For a longer wait, set {WAIT_FOR_SUBSCRIBERS}");
+            }
+        }
+    }
+
+    /// An outage does not count, because at its end the stored events would race the subscriptions.
+    async fn until_reachable_for(&self, mut time: Duration) {
+        while !time.is_zero() {
+            let probe =
+                |host: Arc<Host>| Some(host.components.load().probes.get(&*self.pubsub)?.ping());
+            let ping = self.host.upgrade().and_then(probe);
+            let is_reachable = match ping {
+                Some(ping) => self.within(PING_INTERVAL, ping).await == Some(Ok(())),
+                None => true,
+            };
+            self.world.sleep(PING_INTERVAL).await;
+            if is_reachable {
+                time = time.saturating_sub(PING_INTERVAL);
+            }
+        }
+    }
+
+    fn is_subscribing(&self, host: &Host) -> bool {
+        (has_port(host) && !self.gate.app_subscribed.is_cancelled())
+            || host.blocks.iter().any(|block| block.is_subscribing(host, &self.pubsub))
+    }
+
+    fn report(&self, cause: &str) -> Option<Reported> {
+        let host = self.host.upgrade()?;
+        let app = host.storage_name();
+        let what =
+            format!("outbox events and delayed events for {} wait for subscribers", self.pubsub);
+        let problem = ListedProblem::new(Severity::Warning, "awaiting-subscribers", &app, what);
+        let problem = problem.since(self.world.wall()).cause(cause).about("target", &*self.pubsub);
+        Some(report(&host, problem.next(command_line("metadata", &[], Some(&app)))))
+    }
+
+    /// Also returns once the app has been removed.
+    async fn poll_until(&self, is_done: impl Fn(&Host) -> bool) {
+        while self.host.upgrade().is_some_and(|host| !is_done(&host)) {
+            self.world.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
+        within(&*self.world, Deadline::after(&*self.world, time), work).await.ok()
+    }
+}
+
+/// Whether the app has a configured or detected port, and so will say what it subscribes to.
+fn has_port(host: &Host) -> bool {
+    host.settings.app.port.is_some() || host.part().get().is_some_and(Subscriptions::is_attached)
+}

@@ -1,0 +1,106 @@
+//! The events that a runtime publishes by itself wait for subscribers that are starting. RabbitMQ would discard them.
+
+use anyhow::Result;
+use outrigger_tests::{
+    App, Node, Reply, Start,
+    app::subscriptions,
+    components::component,
+    eventually,
+    orders::{post, until_shown},
+    ports,
+    servers::{Postgres, RabbitMq},
+    wait,
+};
+use serde_json::json;
+
+/// The embedded outbox, the external outbox, the outbox table and a delayed event.
+const STORED_EVENTS: usize = 4;
+/// The announcements of a saga's start and end, and its step.
+const SAGA_EVENTS: usize = 3;
+
+fn bus(entries: &[(&str, &str)]) -> Result<String> {
+    let address = RabbitMq::shared()?.address();
+    Ok(component("bus", "pubsub.rabbitmq", "v1", &[&[("host", &*address)], entries].concat()))
+}
+
+/// Starts a runtime, stores an event for `topic` in every way, and starts a saga that publishes there.
+fn store_events(start: Start, topic: &str) -> Result<Node> {
+    let postgres = Postgres::shared()?;
+    let (database, url) = postgres.database()?;
+    let outbox = [("outboxPublishPubsub", "bus"), ("outboxPublishTopic", topic)];
+    let external = [outbox[0], outbox[1], ("connectionString", &url)];
+    let table = [
+        ("url", &*url),
+        ("outboxTable", "outbox"),
+        ("outboxPubsub", "bus"),
+        ("outboxTopic", topic),
+    ];
+    let saga = json!({
+        "apiVersion": "outrigger.dev/v1", "kind": "Saga", "metadata": {"name": "order"}, "scopes": ["shop"],
+        "spec": {
+            "announce": {"pubsub": "bus", "topic": topic},
+            "steps": [{"name": "tell", "publish": {"pubsub": "bus", "topic": topic}, "retry": {"maxInterval": "1s"}}],
+        },
+    });
+    let node = start
+        .resource("embedded.yaml", &component("embedded", "state.outrigger", "v1", &outbox))
+        .resource("external.yaml", &component("external", "state.postgresql", "v1", &external))
+        .resource("table.yaml", &component("table", "bindings.postgresql", "v1", &table))
+        .resource("saga.yaml", &saga.to_string())
+        .launch()?;
+    eventually("the API", || node.get("/v1.0/healthz/outbound").ok().filter(|it| it.status == 204));
+    for store in ["embedded", "external"] {
+        let save = json!({"operation": "upsert", "request": {"key": "order", "value": store}});
+        post(&node, &format!("/v1.0/state/{store}/transaction"), &json!({"operations": [save]}))?;
+    }
+    eventually("a row", || postgres.sql(&database, "insert into outbox (data) values ('1')").ok());
+    post(&node, &format!("/v1.0/publish/bus/{topic}?metadata.deliverAfter=1s"), &json!("delayed"))?;
+    post(&node, "/v1.0/workflows/dapr/order/start?instanceID=one", &json!({}))?;
+    Ok(node)
+}
+
+#[test]
+fn stored_events_wait_until_their_own_app_has_subscribed() -> Result<()> {
+    let port = ports::free();
+    let start = Start::sidecar("shop").app_port(port).resource("bus.yaml", &bus(&[])?);
+    let node = store_events(start, "own")?;
+    until_shown(&node, "/v1.0-alpha1/problems", "awaiting-subscribers");
+    let app = App::start_on(port, |incoming| match &*incoming.path {
+        "/dapr/subscribe" => Reply::json(&subscriptions("bus", &["own"])),
+        "/on/own" => Reply::verdict("SUCCESS"),
+        _ => Reply::status(404),
+    })?;
+    drop(app.wait_for("/on/own", STORED_EVENTS + SAGA_EVENTS));
+    assert!(!node.log().contains("has not subscribed within"), "{}", node.log());
+    Ok(())
+}
+
+#[test]
+fn stored_events_and_steps_wait_for_other_apps_until_the_setting_is_removed() -> Result<()> {
+    let waiting = bus(&[("waitForSubscribers", "1h")])?;
+    let node = store_events(Start::sidecar("shop").resource("bus.yaml", &waiting), "other")?;
+    until_shown(&node, "/v1.0-alpha1/workflows/dapr/one/history", "waits for its subscribers");
+    let app = App::subscriber("bus", &["other"])?;
+    let billing =
+        Start::sidecar("billing").app_port(app.port).resource("bus.yaml", &bus(&[])?).ready()?;
+    eventually("the subscription", || billing.log().find(r#""msg":"subscribed""#));
+    node.home.write("resources/bus.yaml", &bus(&[])?)?;
+    drop(app.wait_for("/on/other", STORED_EVENTS + SAGA_EVENTS));
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: the wait lasts a minute"]
+fn an_app_that_never_starts_keeps_its_events_from_others_only_for_a_while() -> Result<()> {
+    let app = App::subscriber("bus", &["never"])?;
+    let start = |id, port| {
+        Ok::<_, anyhow::Error>(Start::sidecar(id).app_port(port).resource("bus.yaml", &bus(&[])?))
+    };
+    let _billing = start("billing", app.port)?.ready()?;
+    let node = store_events(start("shop", ports::free())?, "never")?;
+    wait::within(wait::SOON * 5, "the end of the wait", || {
+        node.log().find("has not subscribed within")
+    });
+    drop(app.wait_for("/on/never", STORED_EVENTS + SAGA_EVENTS));
+    Ok(())
+}
