@@ -40,6 +40,7 @@ mod rabbitmq;
 mod redis;
 mod redis_operator;
 mod redis_state;
+mod redis_streams;
 mod secrets;
 mod sharded;
 mod state;

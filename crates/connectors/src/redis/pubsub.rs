@@ -18,7 +18,7 @@ use outrigger_events::{
     ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
     dead_letter::ORIGINAL,
 };
-use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_resources::{Issue, Settings, spellings};
 use redis::{Arg, Cmd, FromRedisValue, Pipeline, RedisResult, Script, Value, cmd};
@@ -34,6 +34,8 @@ use tokio::sync::Mutex;
 const OWN_FIELDS: [&str; 3] = ["data", "metadata", "expires"];
 /// How long one command waits for messages.
 const BLOCK: Duration = Duration::from_secs(5);
+/// How long a leaving consumer waits for a reply on its own connection, where a read may block.
+const LEAVE_WAIT: Duration = Duration::from_millis(100);
 /// Maximum number of entry ids in one command.
 const BATCH_MAX: usize = 1_000;
 /// The id before the first entry.
@@ -231,6 +233,10 @@ impl ExternalBroker for Streams {
                 just_settled: std::sync::Mutex::default(),
             }) as Arc<dyn Reader>)
         })
+    }
+
+    fn keeps_for_new_groups(&self) -> bool {
+        true
     }
 
     fn in_flight(&self, general: Option<u32>) -> Option<u32> {
@@ -481,11 +487,22 @@ impl Reader for StreamReader {
 
     fn give_back(&self, _: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            *self.state.lock().await = None;
-            let (idle, _) = self.options.redelivery;
+            let position = self.state.lock().await.take();
+            let idle = self.options.redelivery.0.as_millis().to_string();
+            let arguments = (&self.group, &self.name, idle);
+            // The server may yet run a cancelled read, whose entries only a removal behind it on that connection gives back.
+            if let Some(Position { mut connection, .. }) = position {
+                let mut remove = cmd("EVAL");
+                remove.arg(REMOVE).arg(1).arg(&self.topic).arg(&arguments);
+                let due = Deadline::after(&*self.world, LEAVE_WAIT);
+                drop(
+                    within(&*self.world, due, self.query::<Value>(&mut connection, &remove)).await,
+                );
+            }
+            // That removal never runs if the read stays blocked.
             let source = Script::new(REMOVE);
             let mut remove = source.key(&self.topic);
-            remove.arg(&self.group).arg(&self.name).arg(idle.as_millis().to_string());
+            remove.arg(&arguments);
             if let Err(error) = self.client.run::<Value>(&source, &remove).await {
                 tracing::debug!(topic = self.topic, %error, "a consumer could not be removed from its group");
             }
