@@ -16,6 +16,7 @@ import (
 	"github.com/dapr/components-contrib/health"
 	"github.com/dapr/components-contrib/metadata"
 	pb "github.com/dapr/dapr/pkg/proto/components/v1"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	headers "google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -25,6 +26,7 @@ const (
 	typeHeader     = "x-component-type"
 	versionHeader  = "x-component-version"
 	instanceHeader = "x-component-instance"
+	stallHeader    = "x-component-stall"
 	defaultVersion = "v1"
 )
 
@@ -152,10 +154,22 @@ func instance[T io.Closer](ctx context.Context) (T, error) {
 	return component, nil
 }
 
+// A staller is a component whose broker can stop sending messages although it is connected.
+type staller interface {
+	// Stall returns the cause in printable ASCII, or nothing.
+	Stall() string
+}
+
 func ping[T io.Closer](ctx context.Context) (*pb.PingResponse, error) {
 	component, err := instance[T](ctx)
 	if pinger, ok := any(component).(health.Pinger); ok {
 		err = pinger.Ping(ctx)
+	}
+	// A stall is no error, because publishes still work.
+	if reader, ok := any(component).(staller); ok && err == nil {
+		if cause := reader.Stall(); cause != "" {
+			err = grpc.SetHeader(ctx, headers.Pairs(stallHeader, cause))
+		}
 	}
 	return &pb.PingResponse{}, err
 }

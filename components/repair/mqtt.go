@@ -1,14 +1,14 @@
-// MQTT. This replaces the broker component, with its settings, and the reading side of the binding.
+// MQTT. This replaces the broker component, with its settings.
 //
-// A broker sends a session's waiting messages as soon as the client connects. The components have no handler yet, and
-// drop them without an acknowledgement, as they do when a handler fails. The broker sends such messages again only on
-// the next connection, and sends no others once a few are open. So here a message waits until a handler has taken it.
+// A broker sends no more messages of a session while a few are unacknowledged, so the topics of one session can hold each
+// other up. With sessionPerTopic they cannot. That is not the default, because many brokers tie the client id to the login.
 
 package repair
 
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -17,11 +17,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
-	"github.com/dapr/components-contrib/bindings"
 	"github.com/dapr/components-contrib/pubsub"
-	mqtt3 "github.com/dapr/components-contrib/pubsub/mqtt3"
 	"github.com/dapr/kit/logger"
 	"github.com/dapr/kit/metadata"
 	kitstrings "github.com/dapr/kit/strings"
@@ -32,59 +29,92 @@ import (
 )
 
 const (
-	redeliveryPause      = 500 * time.Millisecond
-	reconnectPauseMax    = 5 * time.Second
-	brokerTimeout        = 20 * time.Second
-	disconnectMillis     = 100
-	qosMax               = 2
-	subscriptionRejected = 0x80
-	// After so many attempts, a waiting message is logged.
-	attemptsUntilWarning = 120
+	qosMax = 2
+	// MQTT 3 does not tell a client how many unacknowledged messages stop its session. This is a low limit among brokers.
+	inFlightLimit = 10
+	// How much of a topic's hash is in the client id of its session.
+	topicHashBytes = 6
+	// How many topics the cause of a stall names.
+	namedTopicsMax = 5
 )
 
-type mqttSubscription struct {
-	ctx    context.Context
-	handle pubsub.Handler
+type mqttSettings struct {
+	URL          string
+	ConsumerID   string
+	Qos          byte
+	Retain       bool
+	CleanSession bool
+	// Topic filters, separated by commas, that an earlier version of the app has subscribed to.
+	DiscardTopics string
+	// Text, so that a misspelt value is refused and a missing one is noticed.
+	SessionPerTopic string
+}
+
+func (s mqttSettings) discarded() []string {
+	filters := strings.Split(s.DiscardTopics, ",")
+	for i, filter := range filters {
+		filters[i] = strings.TrimSpace(filter)
+	}
+	return slices.DeleteFunc(filters, func(filter string) bool { return filter == "" })
+}
+
+// forTopic returns the settings of a topic's own session. A topic may be too long for a client id, or have forbidden characters.
+func (s mqttSettings) forTopic(filter string) mqttSettings {
+	hash := sha256.Sum256([]byte(filter))
+	s.ConsumerID = fmt.Sprintf("%s-%x", s.ConsumerID, hash[:topicHashBytes])
+	s.DiscardTopics = ""
+	return s
 }
 
 type mqtt struct {
 	pubsub.PubSub
-	log      logger.Logger
-	client   paho.Client
-	settings struct {
-		URL          string
-		ConsumerID   string
-		Qos          byte
-		Retain       bool
-		CleanSession bool
-		// Topic filters, separated by commas, that an earlier version of the app has left in the session.
-		DiscardTopics string
-	}
+	log                logger.Logger
+	settings           mqttSettings
+	hasSessionPerTopic bool
+	options            paho.ClientOptions
+	// The session that Dapr would use. All publishes go through it.
+	shared         *mqttSession
+	sharingWarning sync.Once
 
-	mutex         sync.Mutex
-	subscriptions map[string]mqttSubscription // By topic filter.
-	// Ends with the current connection. Its messages cannot be acknowledged later, and the broker sends them again.
-	connection   context.Context
-	disconnected context.CancelFunc
+	mutex   sync.Mutex
+	byTopic map[string]*mqttSession // Nil once the component is closed.
 }
 
 func newMQTT(broker pubsub.PubSub, log logger.Logger) pubsub.PubSub {
-	m := &mqtt{PubSub: broker, log: log, subscriptions: map[string]mqttSubscription{}}
-	m.settings.Qos = 1
-	m.connection, m.disconnected = context.WithCancel(context.Background())
-	return m
+	return &mqtt{PubSub: broker, log: log}
 }
 
 // Init replaces the component's. If that fails, its client goes on trying, and later takes the session from its successor.
 func (m *mqtt) Init(ctx context.Context, settings pubsub.Metadata) error {
-	if err := metadata.DecodeMetadata(settings.Properties, &m.settings); err != nil {
+	if err := m.configure(settings.Properties); err != nil {
+		return err
+	}
+	shared, err := connectSession(ctx, m.options, m.settings, m.log)
+	if err != nil {
+		return err
+	}
+	m.shared = shared
+	m.byTopic = map[string]*mqttSession{}
+	if m.hasSessionPerTopic {
+		go m.deleteDiscardedSessions()
+	}
+	return nil
+}
+
+func (m *mqtt) configure(properties map[string]string) error {
+	m.settings.Qos = 1
+	if err := metadata.DecodeMetadata(properties, &m.settings); err != nil {
 		return err
 	}
 	address, err := url.Parse(m.settings.URL)
 	if err != nil || address.Host == "" || m.settings.ConsumerID == "" || m.settings.Qos > qosMax {
 		return errors.New("MQTT needs a url such as tcp://HOST:1883, a consumerID, and a qos of 0, 1 or 2")
 	}
-	certificates, err := pubsub.TLS(settings.Properties)
+	m.hasSessionPerTopic, err = strconv.ParseBool(cmp.Or(strings.TrimSpace(m.settings.SessionPerTopic), "false"))
+	if err != nil {
+		return errors.New("sessionPerTopic must be true or false")
+	}
+	certificates, err := pubsub.TLS(properties)
 	if err != nil {
 		return err
 	}
@@ -95,28 +125,63 @@ func (m *mqtt) Init(ctx context.Context, settings pubsub.Metadata) error {
 	password, _ := address.User.Password()
 	options := paho.NewClientOptions().AddBroker(address.Scheme + "://" + address.Host + address.Path).SetTLSConfig(tls)
 	options.SetUsername(address.User.Username()).SetPassword(password)
-	options.SetClientID(m.settings.ConsumerID).SetCleanSession(m.settings.CleanSession)
-	options.SetDefaultPublishHandler(m.receive).SetOrderMatters(false).SetAutoAckDisabled(true)
-	options.SetOnConnectHandler(m.resubscribe).SetMaxReconnectInterval(reconnectPauseMax)
-	options.SetConnectionLostHandler(func(_ paho.Client, err error) { m.log.Warnf("the connection to the broker is lost: %v", err) })
-	options.SetReconnectingHandler(func(paho.Client, *paho.ClientOptions) { m.abandonMessages() })
-	m.client = paho.NewClient(options)
-	return await(ctx, m.client.Connect())
+	m.options = *options
+	return nil
+}
+
+// deleteDiscardedSessions connects with a clean session, which is how MQTT 3 deletes one.
+func (m *mqtt) deleteDiscardedSessions() {
+	for _, filter := range m.settings.discarded() {
+		settings := m.settings.forTopic(filter)
+		settings.CleanSession = true
+		session, err := connectSession(context.Background(), m.options, settings, m.log)
+		if err != nil {
+			m.log.Warnf("the broker keeps the session of the discarded topic %s: %v", filter, err)
+			continue
+		}
+		session.close()
+	}
 }
 
 func (m *mqtt) Close() error {
-	if m.client != nil {
-		m.client.Disconnect(disconnectMillis)
+	if m.shared != nil {
+		m.shared.close()
 	}
-	m.abandonMessages()
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	for _, session := range m.byTopic {
+		session.close()
+	}
+	m.byTopic = nil
 	return nil
 }
 
+func (m *mqtt) topicSessions() map[string]*mqttSession {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	return maps.Clone(m.byTopic)
+}
+
 func (m *mqtt) Ping(context.Context) error {
-	if !m.client.IsConnectionOpen() {
-		return protocol.Refuse(codes.Unavailable, "there is no connection to the broker")
+	err := m.shared.checkConnection()
+	for _, session := range m.topicSessions() {
+		err = cmp.Or(err, session.checkConnection())
 	}
-	return nil
+	return err
+}
+
+// Stall reports the messages without a subscription, if they may have stopped the shared session. They are not dropped
+// unasked, because a streaming subscription or a rollback may still want them.
+func (m *mqtt) Stall() string {
+	topics := m.shared.unclaimedTopics()
+	count := len(topics)
+	if count < inFlightLimit {
+		return ""
+	}
+	slices.Sort(topics)
+	topics = slices.Compact(topics)
+	return fmt.Sprintf("%d events of %+.200q have no subscription, and the broker holds back the session's other events once too many are unacknowledged: subscribe again, or add those topics to the setting discardTopics and restart",
+		count, topics[:min(len(topics), namedTopicsMax)])
 }
 
 func (m *mqtt) Publish(ctx context.Context, request *pubsub.PublishRequest) error {
@@ -128,192 +193,61 @@ func (m *mqtt) Publish(ctx context.Context, request *pubsub.PublishRequest) erro
 	if request.Topic == "" || strings.ContainsAny(request.Topic, "#+\x00") {
 		return protocol.Refuse(codes.InvalidArgument, "MQTT cannot publish to %q", request.Topic)
 	}
-	connection, _ := m.current()
-	if err := m.Ping(ctx); err != nil {
-		return err
-	}
-	if err := await(ctx, m.client.Publish(request.Topic, m.settings.Qos, retain, request.Data)); err != nil {
-		return err
-	}
-	// When the client reconnects, it reports open messages as sent before the broker has confirmed them.
-	if connection.Err() != nil {
-		return errors.New("the connection was lost before the broker confirmed the message")
-	}
-	return nil
-}
-
-func (m *mqtt) abandonMessages() {
-	m.mutex.Lock()
-	defer m.mutex.Unlock()
-	m.disconnected()
-	m.connection, m.disconnected = context.WithCancel(context.Background())
-}
-
-// current returns the connection's context, and the subscriptions that have not ended.
-func (m *mqtt) current() (context.Context, map[string]mqttSubscription) {
-	m.mutex.Lock()
-	defer m.mutex.Unlock()
-	maps.DeleteFunc(m.subscriptions, func(_ string, s mqttSubscription) bool { return s.ctx.Err() != nil })
-	return m.connection, maps.Clone(m.subscriptions)
+	return m.shared.publish(ctx, request.Topic, retain, request.Data)
 }
 
 func (m *mqtt) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, handle pubsub.Handler) error {
-	if slices.Contains(m.discarded(), request.Topic) {
-		return protocol.Refuse(codes.InvalidArgument, "%s is in discardTopics", request.Topic)
+	filter := request.Topic
+	if slices.Contains(m.settings.discarded(), filter) {
+		return protocol.Refuse(codes.InvalidArgument, "%s is in discardTopics", filter)
 	}
-	m.mutex.Lock()
-	m.subscriptions[request.Topic] = mqttSubscription{ctx, handle}
-	m.mutex.Unlock()
-	if m.settings.CleanSession || kitstrings.IsTruthy(request.Metadata["unsubscribeOnClose"]) {
-		context.AfterFunc(ctx, func() { m.client.Unsubscribe(request.Topic) })
-	}
-	return m.subscribe(ctx, request.Topic)
-}
-
-func (m *mqtt) subscribe(ctx context.Context, filter string) error {
-	token := m.client.Subscribe(filter, m.settings.Qos, nil)
-	if err := await(ctx, token); err != nil {
-		return err
-	}
-	for _, code := range token.(*paho.SubscribeToken).Result() {
-		if code == subscriptionRejected {
-			return fmt.Errorf("the broker rejects a subscription to %s", filter)
-		}
-	}
-	return nil
-}
-
-func (m *mqtt) resubscribe(paho.Client) {
-	connection, subscriptions := m.current()
-	for _, filter := range m.discarded() {
-		m.client.Unsubscribe(filter) // If this fails, the messages are still discarded.
-	}
-	for filter, subscription := range subscriptions {
-		go func() {
-			for connection.Err() == nil && subscription.ctx.Err() == nil {
-				err := m.subscribe(connection, filter)
-				if err == nil {
-					return
-				}
-				m.log.Errorf("cannot subscribe to %s again: %v", filter, err)
-				time.Sleep(reconnectPauseMax)
-			}
-		}()
-	}
-}
-
-func (m *mqtt) discarded() []string {
-	filters := strings.Split(m.settings.DiscardTopics, ",")
-	for i, filter := range filters {
-		filters[i] = strings.TrimSpace(filter)
-	}
-	return slices.DeleteFunc(filters, func(filter string) bool { return filter == "" })
-}
-
-// receive runs in a goroutine for each message. The broker limits their number, except at QoS 0.
-func (m *mqtt) receive(_ paho.Client, received paho.Message) {
-	connection, _ := m.current()
-	message := &pubsub.NewMessage{
-		Topic:    received.Topic(),
-		Data:     received.Payload(),
-		Metadata: map[string]string{"retained": strconv.FormatBool(received.Retained())},
-	}
-	served := map[string]bool{}
-	for attempt := 1; connection.Err() == nil; attempt++ {
-		err := m.deliver(connection, message, served)
-		if err == nil || received.Qos() == 0 {
-			received.Ack()
-			return
-		}
-		if attempt == attemptsUntilWarning {
-			m.log.Warnf("a message on %s is still not acknowledged, which can hold up others: %v", message.Topic, err)
-		}
-		time.Sleep(redeliveryPause)
-	}
-}
-
-// deliver passes message to the matching subscriptions that are not yet in served.
-func (m *mqtt) deliver(ctx context.Context, message *pubsub.NewMessage, served map[string]bool) error {
-	_, subscriptions := m.current()
-	matches := func(filter string) bool { return matchesTopic(filter, message.Topic) }
-	for filter, subscription := range subscriptions {
-		if matches(filter) && !served[filter] {
-			served[filter] = false // It stays owed if the subscription ends for a while.
-			if err := subscription.handle(ctx, message); err != nil {
-				return err
-			}
-			served[filter] = true
-		}
-	}
-	isOwed := len(served) == 0 || slices.Contains(slices.Collect(maps.Values(served)), false)
-	if isOwed && !slices.ContainsFunc(m.discarded(), matches) {
-		return errors.New("the app does not subscribe to it; if it never will, add the topic to the setting discardTopics")
-	}
-	return nil
-}
-
-func matchesTopic(filter, topic string) bool {
-	wanted := strings.Split(strings.TrimPrefix(filter, "$queue/"), "/")
-	if len(wanted) > 2 && wanted[0] == "$share" {
-		wanted = wanted[2:]
-	}
-	levels := strings.Split(topic, "/")
-	for i, level := range wanted {
-		if level == "#" {
-			return true
-		}
-		if i == len(levels) || level != "+" && level != levels[i] {
-			return false
-		}
-	}
-	return len(wanted) == len(levels)
-}
-
-func await(ctx context.Context, token paho.Token) error {
-	select {
-	case <-token.Done():
-		return token.Error()
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(brokerTimeout):
-		return errors.New("the broker does not respond")
-	}
-}
-
-// mqttBinding reads through the repaired broker, in the session that the binding would use.
-type mqttBinding struct {
-	bindings.InputOutputBinding
-	log      logger.Logger
-	settings bindings.Metadata
-}
-
-func newMQTTBinding(binding bindings.InputOutputBinding, log logger.Logger) bindings.InputOutputBinding {
-	return &mqttBinding{InputOutputBinding: binding, log: log}
-}
-
-func (b *mqttBinding) Init(ctx context.Context, settings bindings.Metadata) error {
-	b.settings = settings
-	return b.InputOutputBinding.Init(ctx, settings)
-}
-
-func (b *mqttBinding) Read(ctx context.Context, handle bindings.Handler) error {
-	var settings pubsub.Metadata
-	settings.Properties = map[string]string{}
-	for _, name := range []string{"url", "consumerID", "cleanSession", "discardTopics", "caCert", "clientCert", "clientKey"} {
-		if value, ok := b.settings.GetProperty(name); ok {
-			settings.Properties[name] = value
-		}
-	}
-	settings.Properties["consumerID"] += "-consumer"
-	broker := newMQTT(mqtt3.NewMQTTPubSub(b.log), b.log)
-	err := broker.Init(ctx, settings)
-	context.AfterFunc(ctx, func() { _ = broker.Close() })
+	session, err := m.sessionOf(ctx, filter)
 	if err != nil {
 		return err
 	}
-	topic, _ := b.settings.GetProperty("topic")
-	return broker.Subscribe(ctx, pubsub.SubscribeRequest{Topic: topic}, func(ctx context.Context, message *pubsub.NewMessage) error {
-		_, err := handle(ctx, &bindings.ReadResponse{Data: message.Data, Metadata: map[string]string{"topic": message.Topic}})
+	session.route(filter, mqttSubscription{ctx: ctx, handle: handle})
+	if m.settings.CleanSession || kitstrings.IsTruthy(request.Metadata["unsubscribeOnClose"]) {
+		context.AfterFunc(ctx, func() { session.client.Unsubscribe(filter) })
+	}
+	if err := session.subscribe(ctx, filter); err != nil {
 		return err
-	})
+	}
+	if session == m.shared {
+		m.warnOfSharing()
+		return nil
+	}
+	// The shared session may have read the topic until now. It stops second, so that no message falls between the two.
+	m.shared.route(filter, mqttSubscription{ctx: ctx, handle: handle, hasMoved: true})
+	return await(ctx, m.shared.client.Unsubscribe(filter))
+}
+
+// sessionOf returns the session that reads filter. Calls do not overlap, because those of Subscribe do not.
+func (m *mqtt) sessionOf(ctx context.Context, filter string) (*mqttSession, error) {
+	if !m.hasSessionPerTopic {
+		return m.shared, nil
+	}
+	if session, ok := m.topicSessions()[filter]; ok {
+		return session, nil
+	}
+	session, err := connectSession(ctx, m.options, m.settings.forTopic(filter), m.log)
+	if err != nil {
+		return nil, err
+	}
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	if m.byTopic == nil {
+		session.close()
+		return nil, protocol.Refuse(codes.Unavailable, "the component is closed")
+	}
+	m.byTopic[filter] = session
+	return session, nil
+}
+
+func (m *mqtt) warnOfSharing() {
+	_, subscriptions := m.shared.current()
+	if len(subscriptions) > 1 && m.settings.Qos > 0 && m.settings.SessionPerTopic == "" {
+		m.sharingWarning.Do(func() {
+			m.log.Warn("the topics share one MQTT session, so the failing or unread events of one can stop all others: set sessionPerTopic to true, or to false if the broker admits only one client id")
+		})
+	}
 }

@@ -12,3 +12,10 @@ func TestTopicFilters(t *testing.T) {
 		}
 	}
 }
+
+// Brokers store sessions under these ids, so a change would leave their messages behind.
+func TestTheClientIDOfATopicIsStable(t *testing.T) {
+	if got := (mqttSettings{ConsumerID: "shop"}).forTopic("abc").ConsumerID; got != "shop-ba7816bf8f01" {
+		t.Errorf("got %s", got)
+	}
+}

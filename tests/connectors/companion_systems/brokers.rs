@@ -1,8 +1,8 @@
 //! What is particular to single brokers.
 
-use super::{post, sidecar};
+use super::sidecar;
 use anyhow::Result;
-use outrigger_tests::{App, eventually, servers::System, wait};
+use outrigger_tests::{App, servers::System, wait};
 use serde_json::json;
 
 #[test]
@@ -20,30 +20,4 @@ fn every_topic_may_send_to_the_queue_of_sqs() -> Result<()> {
         TOPICS.iter().all(|topic| policy.contains(topic)).then_some(())
     });
     Ok(())
-}
-
-#[test]
-#[ignore = "needs the companion"]
-fn a_discarded_topic_of_mqtt_holds_up_no_other() -> Result<()> {
-    const MORE_THAN_IN_FLIGHT: usize = 30;
-    let server = System::mosquitto()?;
-    let start = |topics: &[&str], discarded: &str| -> Result<_> {
-        let app = App::subscriber("pubsub", topics)?;
-        let file = server.component("pubsub", "pubsub.mqtt3", &[("discardTopics", discarded)]);
-        let node = sidecar(&[file])?.app_port(app.port).ready()?;
-        for topic in topics {
-            eventually("an event", || {
-                post(&node, &format!("/v1.0/publish/pubsub/{topic}"), &json!({})).ok()?;
-                app.bodies(&format!("/on/{topic}")).pop()
-            });
-        }
-        Ok((app, node))
-    };
-    start(&["old"], "")?.1.stop()?;
-    let (_app, mut publisher) = start(&[], "")?;
-    for _ in 0..MORE_THAN_IN_FLIGHT {
-        post(&publisher, "/v1.0/publish/pubsub/old", &json!({}))?;
-    }
-    publisher.stop()?;
-    start(&["new"], "old").map(drop)
 }

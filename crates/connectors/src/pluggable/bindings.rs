@@ -119,6 +119,7 @@ impl PluggableBinding {
                     Ok(None) => return "the pluggable component ended the stream".to_owned(),
                     Err(status) => return ended(status),
                 },
+                never = link.watch_stall(|cause| handler.report_stall(&cause)) => match never {},
                 Some(answer) = in_flight.next() => if responses.send(answer).await.is_err() {
                     return "the pluggable component no longer accepts responses".to_owned();
                 },

@@ -13,8 +13,10 @@ use outrigger_proto::components::v1::{
 };
 use std::{
     collections::BTreeMap,
+    convert::Infallible,
     error::Error,
     fmt,
+    future::pending,
     path::PathBuf,
     sync::{Arc, OnceLock, PoisonError, Weak},
     time::Duration,
@@ -27,6 +29,10 @@ const INSTANCE: &str = "x-component-instance";
 /// Metadata that tells the companion which component to make.
 const TYPE: &str = "x-component-type";
 const VERSION: &str = "x-component-version";
+/// Metadata of the companion's response to `Ping`: why the broker sends no events, although it is connected.
+const STALL: &str = "x-component-stall";
+/// After how long without an event the companion is asked for that.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The setting with the consumer group of a broker.
 pub const CONSUMER_ID: &str = "consumerID";
 
@@ -159,12 +165,17 @@ impl Link {
         self.rivals = rivals.map(|rival| Arc::downgrade(&rival)).collect();
     }
 
-    fn refuse_taken_session(&self) -> Result<(), String> {
+    /// The name of the running component that has this link's session.
+    #[must_use]
+    pub fn session_holder(&self) -> Option<String> {
         let mut rivals = self.rivals.iter().filter_map(Weak::upgrade);
-        let Some(rival) = rivals.find(|it| it.abilities.get().is_some()) else { return Ok(()) };
+        Some(rivals.find(|it| it.abilities.get().is_some())?.component().to_owned())
+    }
+
+    fn refuse_taken_session(&self) -> Result<(), String> {
+        let Some(holder) = self.session_holder() else { return Ok(()) };
         Err(format!(
-            "would take the broker's session from the running component {}: restart to apply a change, and give each component a {CONSUMER_ID} of its own",
-            rival.component()
+            "would take the broker's session from the running component {holder}: restart to apply a change, and give each component a {CONSUMER_ID} of its own"
         ))
     }
 
@@ -270,15 +281,35 @@ impl Link {
     /// # Errors
     /// Why it is not.
     pub async fn ping(self: Arc<Self>) -> Result<(), String> {
+        self.ask_health().await.map(drop)
+    }
+
+    /// Keeps telling `report` why the component's session is stalled, whenever it is. A reader runs this while it waits for an event.
+    pub(super) async fn watch_stall(&self, report: impl Fn(String)) -> Infallible {
+        if self.target.session().is_none() {
+            return pending().await;
+        }
+        loop {
+            self.world.sleep(STALL_CHECK_INTERVAL).await;
+            if let Ok(Some(cause)) = Box::pin(self.ask_health()).await {
+                report(cause);
+            }
+        }
+    }
+
+    /// Calls `Ping`, and returns the cause of a stall if the response has one.
+    async fn ask_health(&self) -> Result<Option<String>, String> {
         let channel = self.ready().await?;
         let Some(service) = self.services().iter().find(|one| **one != TRANSACTIONS) else {
-            return Ok(());
+            return Ok(None);
         };
         match channel.unary::<_, PingResponse>(service, "Ping", PingRequest {}).await {
-            Err(status) if status.code() != Code::Unimplemented => {
-                Err(self.failed(status).to_string())
+            Ok(response) => {
+                let cause = response.metadata().get(STALL).and_then(|it| it.to_str().ok());
+                Ok(cause.map(str::to_owned))
             }
-            _ => Ok(()),
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            Err(status) => Err(self.failed(status).to_string()),
         }
     }
 

@@ -17,13 +17,14 @@ use outrigger_events::{
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::components::v1::{self as pb, pub_sub_client::PubSubClient};
 use outrigger_server::names::SCHEMA_VERSION;
+use outrigger_work::Streak;
 use std::{
     collections::{BTreeMap, HashMap},
     pin::Pin,
     sync::{Arc, PoisonError},
     time::Duration,
 };
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, mpsc, watch};
 use tonic::{Response, Status, Streaming};
 
 /// How long a component has to refuse a subscription. The protocol does not confirm one.
@@ -217,6 +218,7 @@ impl ExternalBroker for PluggableBroker {
                 messages: Mutex::new(messages),
                 acks: Mutex::new(Some(acks)),
                 unsettled: std::sync::Mutex::default(),
+                stall: watch::Sender::default(),
             });
             Ok(reader)
         })
@@ -256,6 +258,8 @@ struct PluggableReader {
     /// `None` once the request stream was ended.
     acks: Mutex<Option<mpsc::Sender<pb::PullMessagesRequest>>>,
     unsettled: std::sync::Mutex<Unsettled>,
+    /// Why no message has come since the last one, if the component knows.
+    stall: watch::Sender<Streak>,
 }
 
 impl PluggableReader {
@@ -296,7 +300,14 @@ impl Reader for PluggableReader {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
             let mut messages = self.messages.lock().await;
-            let first = messages.next().await;
+            let report =
+                |cause| self.stall.send_modify(|it| it.fail(self.link.world().wall(), cause));
+            let first = tokio::select! {
+                biased;
+                first = messages.next() => first,
+                never = self.link.watch_stall(report) => match never {},
+            };
+            self.stall.send_replace(Streak::default());
             let first = first.map_err(|status| self.link.failed(status).to_string())?;
             let first = first.ok_or("the pluggable component ended the subscription")?;
             let mut all = vec![self.received(first)];
@@ -308,6 +319,10 @@ impl Reader for PluggableReader {
             }
             Ok(all)
         })
+    }
+
+    fn stall(&self) -> Streak {
+        self.stall.borrow().clone()
     }
 
     fn give_up(&self, receipt: Receipt, cause: Cause) {

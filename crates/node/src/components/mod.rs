@@ -125,6 +125,7 @@ pub(super) async fn build(
         custom_types: BTreeSet::new(),
         unrecorded: Vec::new(),
         plugged: None,
+        needs_restart: false,
         ping: Arc::default(),
     };
     builder.add_all(&components, &bodies).await?;
@@ -190,6 +191,8 @@ struct Builder<'a> {
     unrecorded: Vec<Component>,
     /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
+    /// Whether the last component cannot run beside the one that it replaces. To leave it out would end a component that works.
+    needs_restart: bool,
     /// The ping that the connector of the component being built has offered.
     ping: Arc<OnceLock<Ping>>,
 }
@@ -282,6 +285,9 @@ impl Builder<'_> {
 
     /// Why `component` is left out after its `failure`; or that failure, if the component is required.
     fn go_without(&mut self, component: &Component, failure: Failure) -> Result<String, Failure> {
+        if self.needs_restart {
+            return Err(failure);
+        }
         let name = &component.head.name;
         let previous = self.assembly.previous;
         let is_in_use =

@@ -148,6 +148,14 @@ impl Builder<'_> {
         let is_replacement = previous.is_some();
         let opened = link.open().await;
         let Err(why) = opened else { return Ok(Some(link)) };
+        let is_replaced = |holder: String| {
+            holder == component.head.name
+                || !self.assembly.names_in_files.contains(&holder.as_str())
+        };
+        if self.assembly.previous.is_some() && link.session_holder().is_some_and(is_replaced) {
+            self.needs_restart = true;
+            return Err(unusable(component, &why));
+        }
         self.fetched.unopened.push(link);
         Err(match launch.find() {
             Ok(_) if is_replacement => postponed(component).why(why),

@@ -1,0 +1,248 @@
+// One connection to an MQTT broker, and its session.
+//
+// A broker sends a session's waiting messages as soon as the client connects. Dapr's components have no handler yet, and
+// drop them without an acknowledgement, as they do when a handler fails. The broker sends such messages again only on
+// the next connection. So here a message waits until a handler has taken it.
+
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/dapr/components-contrib/pubsub"
+	"github.com/dapr/kit/logger"
+	paho "github.com/eclipse/paho.mqtt.golang"
+	"google.golang.org/grpc/codes"
+
+	"outrigger.dev/outrigger.git/components/protocol"
+)
+
+const (
+	redeliveryPause      = 500 * time.Millisecond
+	reconnectPauseMax    = 5 * time.Second
+	brokerTimeout        = 20 * time.Second
+	disconnectMillis     = 100
+	subscriptionRejected = 0x80
+	// After so many attempts, a waiting message is logged.
+	attemptsUntilWarning = 120
+)
+
+var errNoSubscription = errors.New("the app does not subscribe to it; if it never will, add the topic to the setting discardTopics")
+
+type mqttSubscription struct {
+	ctx    context.Context
+	handle pubsub.Handler
+	// The topic has a session of its own. This one only delivers the messages that it still has.
+	hasMoved bool
+}
+
+type mqttSession struct {
+	log      logger.Logger
+	client   paho.Client
+	settings mqttSettings
+	// Its keys are the messages that wait for a subscription, as *pubsub.NewMessage.
+	unclaimed sync.Map
+
+	mutex         sync.Mutex
+	subscriptions map[string]mqttSubscription // By topic filter.
+	// Ends with the current connection. Its messages cannot be acknowledged later, and the broker sends them again.
+	connection   context.Context
+	disconnected context.CancelFunc
+}
+
+// connectSession connects with the client id settings.ConsumerID.
+func connectSession(ctx context.Context, options paho.ClientOptions, settings mqttSettings, log logger.Logger) (*mqttSession, error) {
+	s := &mqttSession{log: log, settings: settings, subscriptions: map[string]mqttSubscription{}}
+	s.connection, s.disconnected = context.WithCancel(context.Background())
+	options.SetClientID(settings.ConsumerID).SetCleanSession(settings.CleanSession)
+	options.SetDefaultPublishHandler(s.receive).SetOrderMatters(false).SetAutoAckDisabled(true)
+	options.SetOnConnectHandler(s.resubscribe).SetMaxReconnectInterval(reconnectPauseMax)
+	options.SetConnectionLostHandler(func(_ paho.Client, err error) {
+		log.Warnf("the connection of %s to the broker is lost: %v", settings.ConsumerID, err)
+	})
+	options.SetReconnectingHandler(func(paho.Client, *paho.ClientOptions) { s.abandonMessages() })
+	s.client = paho.NewClient(&options)
+	if err := await(ctx, s.client.Connect()); err != nil {
+		s.close()
+		return nil, fmt.Errorf("cannot connect with the client id %s: %w", settings.ConsumerID, err)
+	}
+	return s, nil
+}
+
+func (s *mqttSession) close() {
+	s.client.Disconnect(disconnectMillis)
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.disconnected()
+}
+
+func (s *mqttSession) checkConnection() error {
+	if !s.client.IsConnectionOpen() {
+		return protocol.Refuse(codes.Unavailable, "there is no connection to the broker for the client id %s", s.settings.ConsumerID)
+	}
+	return nil
+}
+
+func (s *mqttSession) publish(ctx context.Context, topic string, retain bool, data []byte) error {
+	connection, _ := s.current()
+	if err := s.checkConnection(); err != nil {
+		return err
+	}
+	if err := await(ctx, s.client.Publish(topic, s.settings.Qos, retain, data)); err != nil {
+		return err
+	}
+	// When the client reconnects, it reports open messages as sent before the broker has confirmed them.
+	if connection.Err() != nil {
+		return errors.New("the connection was lost before the broker confirmed the message")
+	}
+	return nil
+}
+
+func (s *mqttSession) abandonMessages() {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.disconnected()
+	s.connection, s.disconnected = context.WithCancel(context.Background())
+}
+
+// current returns the connection's context, and the subscriptions that have not ended.
+func (s *mqttSession) current() (context.Context, map[string]mqttSubscription) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	maps.DeleteFunc(s.subscriptions, func(_ string, it mqttSubscription) bool { return it.ctx.Err() != nil })
+	return s.connection, maps.Clone(s.subscriptions)
+}
+
+// route passes the messages that match filter to subscription. It does not tell the broker.
+func (s *mqttSession) route(filter string, subscription mqttSubscription) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.subscriptions[filter] = subscription
+}
+
+func (s *mqttSession) subscribe(ctx context.Context, filter string) error {
+	token := s.client.Subscribe(filter, s.settings.Qos, nil)
+	if err := await(ctx, token); err != nil {
+		return err
+	}
+	for _, code := range token.(*paho.SubscribeToken).Result() {
+		if code == subscriptionRejected {
+			return fmt.Errorf("the broker rejects a subscription to %s", filter)
+		}
+	}
+	return nil
+}
+
+func (s *mqttSession) resubscribe(paho.Client) {
+	connection, subscriptions := s.current()
+	for _, filter := range s.settings.discarded() {
+		s.client.Unsubscribe(filter) // If this fails, the messages are still discarded.
+	}
+	for filter, subscription := range subscriptions {
+		if subscription.hasMoved {
+			continue
+		}
+		go func() {
+			for connection.Err() == nil && subscription.ctx.Err() == nil {
+				err := s.subscribe(connection, filter)
+				if err == nil {
+					return
+				}
+				s.log.Errorf("cannot subscribe to %s again: %v", filter, err)
+				time.Sleep(reconnectPauseMax)
+			}
+		}()
+	}
+}
+
+// receive runs in a goroutine for each message. The broker limits their number, except at QoS 0.
+func (s *mqttSession) receive(_ paho.Client, received paho.Message) {
+	connection, _ := s.current()
+	message := &pubsub.NewMessage{
+		Topic:    received.Topic(),
+		Data:     received.Payload(),
+		Metadata: map[string]string{"retained": strconv.FormatBool(received.Retained())},
+	}
+	defer s.unclaimed.Delete(message)
+	served := map[string]bool{}
+	for attempt := 1; connection.Err() == nil; attempt++ {
+		err := s.deliver(connection, message, served)
+		if err == nil || received.Qos() == 0 {
+			received.Ack()
+			return
+		}
+		if errors.Is(err, errNoSubscription) {
+			s.unclaimed.Store(message, nil)
+		}
+		if attempt == attemptsUntilWarning {
+			s.log.Warnf("a message on %s is still not acknowledged, which can hold up others: %v", message.Topic, err)
+		}
+		time.Sleep(redeliveryPause)
+	}
+}
+
+// deliver passes message to the matching subscriptions that are not yet in served.
+func (s *mqttSession) deliver(ctx context.Context, message *pubsub.NewMessage, served map[string]bool) error {
+	_, subscriptions := s.current()
+	matches := func(filter string) bool { return matchesTopic(filter, message.Topic) }
+	for filter, subscription := range subscriptions {
+		if matches(filter) && !served[filter] {
+			s.unclaimed.Delete(message)
+			served[filter] = false // It stays owed if the subscription ends for a while.
+			if err := subscription.handle(ctx, message); err != nil {
+				return err
+			}
+			served[filter] = true
+		}
+	}
+	isOwed := len(served) == 0 || slices.Contains(slices.Collect(maps.Values(served)), false)
+	if isOwed && !slices.ContainsFunc(s.settings.discarded(), matches) {
+		return errNoSubscription
+	}
+	return nil
+}
+
+// unclaimedTopics returns the topic of each message that waits for a subscription.
+func (s *mqttSession) unclaimedTopics() []string {
+	var topics []string
+	for message := range s.unclaimed.Range {
+		topics = append(topics, message.(*pubsub.NewMessage).Topic)
+	}
+	return topics
+}
+
+func matchesTopic(filter, topic string) bool {
+	wanted := strings.Split(strings.TrimPrefix(filter, "$queue/"), "/")
+	if len(wanted) > 2 && wanted[0] == "$share" {
+		wanted = wanted[2:]
+	}
+	levels := strings.Split(topic, "/")
+	for i, level := range wanted {
+		if level == "#" {
+			return true
+		}
+		if i == len(levels) || level != "+" && level != levels[i] {
+			return false
+		}
+	}
+	return len(wanted) == len(levels)
+}
+
+func await(ctx context.Context, token paho.Token) error {
+	select {
+	case <-token.Done():
+		return token.Error()
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(brokerTimeout):
+		return errors.New("the broker does not respond")
+	}
+}
