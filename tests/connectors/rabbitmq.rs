@@ -360,12 +360,23 @@ async fn errors_name_their_cause_and_no_password() {
 
 #[test]
 fn the_binding_retries_a_failure_and_declares_a_deleted_queue_again() -> Result<()> {
+    check_binding("classic")?;
+    check_binding("quorum")
+}
+
+fn check_binding(queue_type: &str) -> Result<()> {
+    let queue = format!("tasks-{queue_type}");
     let is_first = AtomicBool::new(true);
     let app = App::start(move |request| {
         let fails = request.json() == "first" && is_first.swap(false, Ordering::Relaxed);
         Reply::status(if fails { 500 } else { 200 })
     })?;
-    let entries = [("host", &*server().address()), ("queueName", "tasks"), ("durable", "true")];
+    let entries = [
+        ("host", &*server().address()),
+        ("queueName", &queue),
+        ("quorum", &(queue_type == "quorum").to_string()),
+        ("durable", "true"),
+    ];
     let binding = components::component("tasks", "bindings.rabbitmq", "v1", &entries);
     let node = Start::sidecar("shop").app_port(app.port).resource("a.yaml", &binding).ready()?;
     let send = |text: &str| {
@@ -376,7 +387,9 @@ fn the_binding_retries_a_failure_and_declares_a_deleted_queue_again() -> Result<
     let seen = |text: &str, index| app.seen().into_iter().filter(|it| it.json() == text).nth(index);
     send("first");
     assert_eq!(eventually("the retry", || seen("first", 1)).header("colour"), Some("green"));
-    server().ask("DELETE", "queues/%2F/tasks", &Value::Null)?;
+    let path = format!("queues/%2F/{queue}");
+    assert_eq!(get(&path)?["type"], queue_type);
+    server().ask("DELETE", &path, &Value::Null)?;
     send("second");
     eventually("the second message", || seen("second", 0));
     Ok(())

@@ -75,6 +75,8 @@ const PUBSUB: &[MetadataKey] = &[
 const BINDING: &[MetadataKey] = &[
     used("queueName", "the queue"),
     used("durable", "whether the queue survives a restart of the server; false by default"),
+    used("quorum", "whether it is a quorum queue, which is replicated and always durable"),
+    no_effect("queueType", "for a quorum queue, set `quorum` to true").unless("classic"),
     used("deleteWhenUnused", "whether the queue is deleted with its last consumer"),
     used("exclusive", "whether the queue belongs to one connection, and ends with it"),
     used("maxPriority", "the highest priority of the queue"),

@@ -4,7 +4,7 @@ use super::{
     fault::Fault,
     intake::{CHECK_INTERVAL, Terms},
     message::{self, Outgoing, entry},
-    options::{self, MAX_PRIORITY},
+    options::{self, MAX_PRIORITY, QUEUE_TYPE},
     publisher::{Destination, Publisher},
     reader::QueueReader,
     server::Server,
@@ -41,7 +41,18 @@ pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Resul
     if let Some(levels) = settings.integer("maxPriority", 0..=i64::MAX)? {
         arguments.insert(MAX_PRIORITY.into(), options::max_priority(levels));
     }
-    let durable = settings.switch("durable")?;
+    let auto_delete = settings.switch("deleteWhenUnused")? == Some(true);
+    let exclusive = settings.switch("exclusive")? == Some(true);
+    let mut durable = settings.switch("durable")?;
+    // Not `queueType`: Dapr ignores that in a binding, so a file may have it beside an existing classic queue.
+    if settings.switch("quorum")? == Some(true) {
+        if auto_delete || exclusive || arguments.contains_key(MAX_PRIORITY) {
+            let why = "a quorum queue cannot have deleteWhenUnused, exclusive or maxPriority";
+            return Err(settings.unusable("quorum", why));
+        }
+        arguments.insert(QUEUE_TYPE.into(), message::text_value("quorum"));
+        durable = Some(true);
+    }
     if durable.is_none() {
         tracing::warn!(
             "a restart of RabbitMQ deletes the queue {name} with its messages: to keep them, use a queue with durable set to true {}",
@@ -50,13 +61,7 @@ pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Resul
     }
     let binding = Arc::new(QueueBinding {
         publisher: Arc::new(Publisher::new(Server::open(settings, context)?)),
-        queue: Queue {
-            name,
-            durable: durable == Some(true),
-            auto_delete: settings.switch("deleteWhenUnused")? == Some(true),
-            exclusive: settings.switch("exclusive")? == Some(true),
-            arguments,
-        },
+        queue: Queue { name, durable: durable == Some(true), auto_delete, exclusive, arguments },
         prefetch: options::prefetch(settings)?.unwrap_or(PREFETCH),
         renew_after: options::renew_after(settings)?,
     });

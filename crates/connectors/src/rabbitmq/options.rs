@@ -19,6 +19,7 @@ const RENEW_AFTER: i64 = 15;
 const LIMITS: [(&str, &str); 2] =
     [("maxLen", "x-max-length"), ("maxLenBytes", "x-max-length-bytes")];
 const QUEUE_TYPES: &str = "classic or quorum";
+pub(super) const QUEUE_TYPE: &str = "x-queue-type";
 pub(super) const MAX_PRIORITY: &str = "x-max-priority";
 /// The in-flight limit of a reader that was opened without a subscription.
 const IN_FLIGHT: u32 = 64;
@@ -188,7 +189,7 @@ impl Subscription {
             arguments.insert(name.clone(), value.clone());
         }
         let kind = if is_quorum { "quorum" } else { "classic" };
-        arguments.insert("x-queue-type".into(), text_value(kind));
+        arguments.insert(QUEUE_TYPE.into(), text_value(kind));
         if self.is_single_active {
             arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
         }

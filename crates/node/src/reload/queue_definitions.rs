@@ -22,7 +22,7 @@ const OF_PUBSUB: &[&str] = &[
     "queueType",
 ];
 const OF_BINDING: &[&str] =
-    &["deleteWhenUnused", "durable", "exclusive", "maxPriority", "ttl", "ttlInSeconds"];
+    &["deleteWhenUnused", "durable", "exclusive", "maxPriority", "quorum", "ttl", "ttlInSeconds"];
 const OF_SUBSCRIPTION: &[&str] =
     &["maxLen", "maxLenBytes", "maxPriority", "queueType", "singleActiveConsumer"];
 
