@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use outrigger_tests::{
-    App, Node, Reply, Start,
+    App, Folder, Node, Reply, Start,
     app::subscriptions,
     components::component,
     eventually,
@@ -17,6 +17,8 @@ use serde_json::json;
 const STORED_EVENTS: usize = 4;
 /// The announcements of a saga's start and end, and its step.
 const SAGA_EVENTS: usize = 3;
+const SUBSCRIBED: &str = r#""msg":"subscribed""#;
+const GAVE_UP: &str = "has not subscribed within";
 
 fn bus(entries: &[(&str, &str)]) -> Result<String> {
     let address = RabbitMq::shared()?.address();
@@ -59,11 +61,44 @@ fn store_events(start: Start, topic: &str) -> Result<Node> {
     Ok(node)
 }
 
+/// The next start of an app that has subscribed and stopped. It will listen on `port`.
+fn restart(data: &Folder, topic: &str, port: u16) -> Result<Start> {
+    let bus = bus(&[])?;
+    let start =
+        |port| Start::sidecar("shop").data(data.path()).app_port(port).resource("bus.yaml", &bus);
+    let app = App::subscriber("bus", &[topic])?;
+    let mut node = start(app.port).ready()?;
+    eventually("the subscription", || node.log().find(SUBSCRIBED));
+    post(&node, &format!("/v1.0/publish/bus/{topic}?metadata.deliverAfter=1s"), &json!("first"))?;
+    drop(app.wait_for(&format!("/on/{topic}"), 1));
+    node.stop()?;
+    Ok(start(port))
+}
+
+/// Another app, which has subscribed to `topic`.
+fn billing(topic: &str) -> Result<(App, Node)> {
+    let app = App::subscriber("bus", &[topic])?;
+    let node =
+        Start::sidecar("billing").app_port(app.port).resource("bus.yaml", &bus(&[])?).ready()?;
+    eventually("the subscription", || node.log().find(SUBSCRIBED));
+    Ok((app, node))
+}
+
+#[test]
+fn an_app_that_has_never_subscribed_is_not_waited_for() -> Result<()> {
+    let (app, _billing) = billing("job")?;
+    let start = Start::sidecar("shop").app_port(ports::free()).resource("bus.yaml", &bus(&[])?);
+    let node = store_events(start, "job")?;
+    drop(app.wait_for("/on/job", STORED_EVENTS + SAGA_EVENTS));
+    assert!(!node.log().contains(GAVE_UP), "{}", node.log());
+    Ok(())
+}
+
 #[test]
 fn stored_events_wait_until_their_own_app_has_subscribed() -> Result<()> {
     let port = ports::free();
-    let start = Start::sidecar("shop").app_port(port).resource("bus.yaml", &bus(&[])?);
-    let node = store_events(start, "own")?;
+    let data = Folder::new("restart")?;
+    let node = store_events(restart(&data, "own", port)?, "own")?;
     until_shown(&node, "/v1.0-alpha1/problems", "awaiting-subscribers");
     let app = App::start_on(port, |incoming| match &*incoming.path {
         "/dapr/subscribe" => Reply::json(&subscriptions("bus", &["own"])),
@@ -71,7 +106,7 @@ fn stored_events_wait_until_their_own_app_has_subscribed() -> Result<()> {
         _ => Reply::status(404),
     })?;
     drop(app.wait_for("/on/own", STORED_EVENTS + SAGA_EVENTS));
-    assert!(!node.log().contains("has not subscribed within"), "{}", node.log());
+    assert!(!node.log().contains(GAVE_UP), "{}", node.log());
     Ok(())
 }
 
@@ -80,10 +115,7 @@ fn stored_events_and_steps_wait_for_other_apps_until_the_setting_is_removed() ->
     let waiting = bus(&[("waitForSubscribers", "1h")])?;
     let node = store_events(Start::sidecar("shop").resource("bus.yaml", &waiting), "other")?;
     until_shown(&node, "/v1.0-alpha1/workflows/dapr/one/history", "waits for its subscribers");
-    let app = App::subscriber("bus", &["other"])?;
-    let billing =
-        Start::sidecar("billing").app_port(app.port).resource("bus.yaml", &bus(&[])?).ready()?;
-    eventually("the subscription", || billing.log().find(r#""msg":"subscribed""#));
+    let (app, _billing) = billing("other")?;
     node.home.write("resources/bus.yaml", &bus(&[])?)?;
     drop(app.wait_for("/on/other", STORED_EVENTS + SAGA_EVENTS));
     Ok(())
@@ -92,15 +124,11 @@ fn stored_events_and_steps_wait_for_other_apps_until_the_setting_is_removed() ->
 #[test]
 #[ignore = "slow: the wait lasts a minute"]
 fn an_app_that_never_starts_keeps_its_events_from_others_only_for_a_while() -> Result<()> {
-    let app = App::subscriber("bus", &["never"])?;
-    let start = |id, port| {
-        Ok::<_, anyhow::Error>(Start::sidecar(id).app_port(port).resource("bus.yaml", &bus(&[])?))
-    };
-    let _billing = start("billing", app.port)?.ready()?;
-    let node = store_events(start("shop", ports::free())?, "never")?;
-    wait::within(wait::SOON * 5, "the end of the wait", || {
-        node.log().find("has not subscribed within")
-    });
+    let data = Folder::new("restart")?;
+    let start = restart(&data, "never", ports::free())?;
+    let (app, _billing) = billing("never")?;
+    let node = store_events(start, "never")?;
+    wait::within(wait::SOON * 5, "the end of the wait", || node.log().find(GAVE_UP));
     drop(app.wait_for("/on/never", STORED_EVENTS + SAGA_EVENTS));
     Ok(())
 }

@@ -26,6 +26,7 @@
 //! | `0x0214` | broker, group | [`TemporaryGroup`]: the group ends with a process; see `groups.rs` |
 //! | `0x0215` | broker, topic, partition, group | [`Claim`]: the one that the last replay has deleted |
 //! | `0x0216` | broker, topic | [`Protection`] |
+//! | `0x0217` | external broker, topic | nothing: its app has subscribed there; see `relay/gate.rs` |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
@@ -71,6 +72,7 @@ const ENDED_CLAIMS: Table<(String, String, u32, String), Claim> = Table::new(0x0
 const MEMBERS: Table<(String, String, u32, String), Members> = Table::new(0x0212);
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
 pub(crate) const PROTECTIONS: Table<(String, String), Protection> = Table::new(0x0216);
+pub(crate) const SUBSCRIBED: Table<(String, String), ()> = Table::new(0x0217);
 
 /// The tables whose keys begin with a broker, a topic, a partition and a group.
 pub(crate) const OF_GROUPS: [u16; 7] = [

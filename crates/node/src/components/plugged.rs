@@ -148,11 +148,7 @@ impl Builder<'_> {
         let is_replacement = previous.is_some();
         let opened = link.open().await;
         let Err(why) = opened else { return Ok(Some(link)) };
-        let is_replaced = |holder: String| {
-            holder == component.head.name
-                || !self.assembly.names_in_files.contains(&holder.as_str())
-        };
-        if self.assembly.previous.is_some() && link.session_holder().is_some_and(is_replaced) {
+        if link.session_holder().is_some_and(|holder| self.replaces(component, &holder)) {
             self.needs_restart = true;
             return Err(unusable(component, &why));
         }
@@ -162,6 +158,13 @@ impl Builder<'_> {
             Ok(_) => unusable(component, &why),
             Err(missing) => no_companion(component, &missing),
         })
+    }
+
+    /// Whether a reload puts `component` in the place of the running component `old`.
+    fn replaces(&self, component: &Component, old: &str) -> bool {
+        let is_running =
+            self.assembly.previous.is_some_and(|all| all.of::<Plugged>().contains_key(old));
+        is_running && (old == component.head.name || !self.assembly.names_in_files.contains(&old))
     }
 
     fn prepared(

@@ -277,7 +277,7 @@ fn not_moved(component: &Component) -> Failure {
                 "to move, let the subscribers handle the waiting events, stop all apps, {last}"
             ))
             .help(format!(
-                "if delayed events are waiting, also add the entry adopts: \"embedded:{name}\""
+                "if delayed events are waiting, also add the entries adopts: \"embedded:{name}\" and waitForSubscribers: \"2m\""
             ))
     }
 }

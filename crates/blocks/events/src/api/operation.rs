@@ -471,9 +471,6 @@ impl<'a> Topic<'a> {
 
     /// Refuses messages that reach the broker only after their commit, if it is known to refuse them then.
     pub async fn check(&self, messages: &[NewMessage]) -> Result<(), Fault> {
-        if let Some(gate) = self.broker().gate() {
-            gate.outbox_used.cancel();
-        }
         let checked = self.component.broker.check(&self.name, messages).await;
         checked.map_err(|error| self.not_published(&error))
     }

@@ -1,6 +1,6 @@
 //! Opens the [gate](Gate) of each external broker: after the component's delay, and once this runtime's own subscriptions exist.
 
-use super::{PubsubComponent, Subscriptions, readers::Store};
+use super::{PubsubComponent, readers::Store};
 use crate::{AnyBroker, ExternalBroker, relay::Gate};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::Space;
@@ -10,6 +10,7 @@ use outrigger_server::{
     problems::{ListedProblem, Reported, Severity, command_line, report},
 };
 use std::{
+    pin::pin,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -18,25 +19,25 @@ pub(super) const WAIT_FOR_SUBSCRIBERS: &str = "waitForSubscribers";
 const DELAY_MAX: Duration = Duration::from_secs(60 * 60);
 /// The limit of the wait for the runtime's own subscriptions. An app that cannot start must not keep its events from other apps.
 const OWN_WAIT_MAX: Duration = Duration::from_secs(60);
-/// How long a starting app without a configured port has to listen. It may never do so.
-const PORT_WAIT: Duration = Duration::from_secs(10);
 /// The timeout of a ping, and the pause between two. A shorter wait is part of every start, and is not reported.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Reads the setting `waitForSubscribers`.
-pub(super) fn delay(settings: &Settings<'_>) -> Result<Duration, Issue> {
-    let Some(text) = settings.text(WAIT_FOR_SUBSCRIBERS) else { return Ok(Duration::ZERO) };
-    let delay = spellings::duration(text).ok().filter(|delay| *delay <= DELAY_MAX);
-    delay.ok_or_else(|| settings.malformed(WAIT_FOR_SUBSCRIBERS, "a time of up to 1h, such as 2m"))
+pub(super) fn delay(settings: &Settings<'_>) -> Result<Option<Duration>, Issue> {
+    match settings.text(WAIT_FOR_SUBSCRIBERS).map(spellings::duration) {
+        None => Ok(None),
+        Some(Ok(delay)) if delay <= DELAY_MAX => Ok(Some(delay)),
+        Some(_) => Err(settings.malformed(WAIT_FOR_SUBSCRIBERS, "a time of up to 1h, such as 2m")),
+    }
 }
 
 /// The gate of a new `broker`.
-pub(super) fn gate(broker: &dyn ExternalBroker, delay: Duration) -> Gate {
-    if delay.is_zero() && broker.keeps_for_new_groups() {
-        Gate::open()
-    } else {
-        Gate::closed(delay)
+pub(super) fn gate(broker: &dyn ExternalBroker, delay: Option<Duration>) -> Gate {
+    match delay {
+        Some(Duration::ZERO) => Gate::open(),
+        None if broker.keeps_for_new_groups() => Gate::open(),
+        _ => Gate::closed(delay.unwrap_or_default()),
     }
 }
 
@@ -59,9 +60,11 @@ pub(crate) fn start(host: &Arc<Host>, components: &Components) {
                 store: host.part().get().map(|Store(space)| space.clone()),
                 pubsub: Arc::clone(&component.name),
                 gate: Arc::clone(&external.gate),
-                may_find_port: host.app.is_some() && !host.health.is_ready(),
             };
-            drop(host.world.spawn("wait for subscribers", Box::pin(wait.run())));
+            let may_listen = host.app.is_some();
+            let has_subscribed = component.broker.has_recorded_subscription();
+            let expects_app = async move { may_listen && has_subscribed.await };
+            drop(host.world.spawn("wait for subscribers", Box::pin(wait.run(expects_app))));
         });
     }
 }
@@ -72,12 +75,10 @@ struct Wait {
     store: Option<Space>,
     pubsub: Arc<str>,
     gate: Arc<Gate>,
-    /// Whether the runtime is starting an app, whose port it detects if none is configured.
-    may_find_port: bool,
 }
 
 impl Wait {
-    async fn run(mut self) {
+    async fn run(mut self, expects_app: impl Future<Output = bool>) {
         let store = self.store.take();
         let stages = async {
             // Nothing subscribes while the store is on hold, as after a restore.
@@ -85,8 +86,7 @@ impl Wait {
                 store.while_held().await;
             }
             self.wait_for_delay().await;
-            self.wait_for_port().await;
-            self.wait_for_own_subscriptions().await;
+            self.wait_for_own_subscriptions(expects_app).await;
             self.gate.opened.cancel();
         };
         tokio::select! {
@@ -111,18 +111,10 @@ impl Wait {
         self.gate.delay_over.cancel();
     }
 
-    async fn wait_for_port(&self) {
-        if self.may_find_port {
-            // A script that uses an outbox may end at any moment, and its events would then wait for its next run.
-            let waiting = self.gate.outbox_used.run_until_cancelled(self.poll_until(has_port));
-            self.within(PORT_WAIT, waiting).await;
-        }
-    }
-
-    async fn wait_for_own_subscriptions(&self) {
+    async fn wait_for_own_subscriptions(&self, expects_app: impl Future<Output = bool>) {
         let pubsub = &*self.pubsub;
-        let subscribed = || self.poll_until(|host| !self.is_subscribing(host));
-        if self.within(PING_INTERVAL, subscribed()).await.is_some() {
+        let mut subscribed = pin!(self.until_subscribed(expects_app));
+        if self.within(PING_INTERVAL, &mut subscribed).await.is_some() {
             return;
         }
         tracing::info!(
@@ -132,7 +124,7 @@ impl Wait {
         let _listed = self.report("the app or one of its triggers has not subscribed yet");
         tokio::select! {
             biased;
-            () = subscribed() => {}
+            () = subscribed => {}
             () = self.until_reachable_for(OWN_WAIT_MAX) => {
                 tracing::warn!(pubsub, "the app has not subscribed within {OWN_WAIT_MAX:?}; outbox events and delayed events are now published to the subscribers that exist. For a longer wait, set {WAIT_FOR_SUBSCRIBERS}");
             }
@@ -156,9 +148,15 @@ impl Wait {
         }
     }
 
-    fn is_subscribing(&self, host: &Host) -> bool {
-        (has_port(host) && !self.gate.app_subscribed.is_cancelled())
-            || host.blocks.iter().any(|block| block.is_subscribing(host, &self.pubsub))
+    async fn until_subscribed(&self, expects_app: impl Future<Output = bool>) {
+        // If the store is down, the app may well have subscribed before `expects_app` is known.
+        tokio::select! {
+            biased;
+            () = self.gate.app_subscribed.cancelled() => {}
+            false = expects_app => {}
+        }
+        self.poll_until(|host| !host.blocks.iter().any(|it| it.is_subscribing(host, &self.pubsub)))
+            .await;
     }
 
     fn report(&self, cause: &str) -> Option<Reported> {
@@ -181,9 +179,4 @@ impl Wait {
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
         within(&*self.world, Deadline::after(&*self.world, time), work).await.ok()
     }
-}
-
-/// Whether the app has a configured or detected port, and so will say what it subscribes to.
-fn has_port(host: &Host) -> bool {
-    host.settings.app.port.is_some() || host.part().get().is_some_and(Subscriptions::is_attached)
 }

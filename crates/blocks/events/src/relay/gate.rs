@@ -2,10 +2,19 @@
 //!
 //! RabbitMQ and most other brokers keep nothing for a group that has not subscribed yet. An app chooses when it publishes, but a
 //! starting runtime would publish all overdue events at once. `api/subscriber_wait.rs` opens the gate.
+//!
+//! An app says what it subscribes to only once it listens, and a job that only publishes may never do so. So the store records
+//! whether the app has ever subscribed on a broker, and only such an app is waited for.
 
-use crate::AnyBroker;
+use crate::{AnyBroker, tables::SUBSCRIBED};
+use bytes::Bytes;
+use outrigger_kernel::BoxFuture;
+use outrigger_keyspace::{Direction, Level, Space, StoreFault, Write};
+use outrigger_work::until_done;
 use std::{sync::Once, time::Duration};
 use tokio_util::sync::CancellationToken;
+
+const WHAT: &str = "record of subscriptions";
 
 /// The gate of one external broker. Each token is cancelled when its stage is reached, so a gate never closes again.
 pub(crate) struct Gate {
@@ -13,9 +22,9 @@ pub(crate) struct Gate {
     pub(crate) delay: Duration,
     /// Starts the task that opens the gate.
     pub(crate) start: Once,
+    /// Starts the task that records a subscription of the app.
+    record: Once,
     pub(crate) delay_over: CancellationToken,
-    /// The app has begun to store an outbox event.
-    pub(crate) outbox_used: CancellationToken,
     /// The subscriptions that deliver to the app's port are open, or refused for good.
     pub(crate) app_subscribed: CancellationToken,
     pub(crate) opened: CancellationToken,
@@ -26,8 +35,8 @@ impl Gate {
         Self {
             delay,
             start: Once::new(),
+            record: Once::new(),
             delay_over: CancellationToken::new(),
-            outbox_used: CancellationToken::new(),
             app_subscribed: CancellationToken::new(),
             opened: CancellationToken::new(),
         }
@@ -70,4 +79,37 @@ impl AnyBroker {
             gate.opened.cancelled().await;
         }
     }
+
+    /// Records in the background that the app has subscribed to `topic` on its port. One topic is enough.
+    pub(crate) fn record_subscription(&self, topic: &str) {
+        let Some((gate, outgoing)) = self.gate().zip(self.outgoing()) else { return };
+        gate.record.call_once(|| {
+            let is_recorded = self.has_recorded_subscription();
+            let space = outgoing.delayed.space.clone();
+            let key = SUBSCRIBED.key(&(outgoing.delayed.name.clone(), topic.to_owned()));
+            let put = Write::Put { key, value: Bytes::new(), expires_at: None };
+            let recording = async move {
+                if !is_recorded.await {
+                    until_done(&**space.world(), WHAT, || space.write(vec![put.clone()])).await;
+                }
+            };
+            drop(outgoing.delayed.space.world().spawn(WHAT, Box::pin(recording)));
+        });
+    }
+
+    /// Whether the app has subscribed here before. The future waits for the store, and does not keep the broker alive.
+    pub(crate) fn has_recorded_subscription(&self) -> BoxFuture<'static, bool> {
+        let place = self.outgoing().map(|it| (it.delayed.space.clone(), it.delayed.name.clone()));
+        Box::pin(async move {
+            let Some((space, broker)) = place else { return false };
+            until_done(&**space.world(), WHAT, || has_record(&space, &broker)).await
+        })
+    }
+}
+
+async fn has_record(space: &Space, broker: &str) -> Result<bool, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let page =
+        snapshot.scan(&SUBSCRIBED.range(&(broker.to_owned(),)), 1, Direction::Forward).await?;
+    Ok(!page.entries.is_empty())
 }

@@ -104,7 +104,7 @@ impl Actions for HostActions {
 
 /// Whether a step must not publish yet. Another runtime cannot take the step over, so a wait for the app would delay sagas in every
 /// deploy. It is therefore only for brokers that would lose the event, and must not make the step fail.
-fn awaits_subscribers(host: &Host, attempt: &Attempt<'_>, topic: &Topic<'_>) -> bool {
+fn must_wait(host: &Host, attempt: &Attempt<'_>, topic: &Topic<'_>) -> bool {
     let broker = topic.broker();
     let latest_retry = host.world.wall().plus(TIME_TO_SPARE);
     let has_time = attempt.task.until_ms.is_none_or(|until| until > latest_retry.0);
@@ -121,7 +121,7 @@ async fn publish(
 ) -> Result<Json, Failure> {
     let topic = Topic::find(host, pubsub, name)
         .map_err(|it| Failure(Kind::Denied, it.message().to_owned()))?;
-    if awaits_subscribers(host, attempt, &topic) {
+    if must_wait(host, attempt, &topic) {
         return Err(Failure(Kind::Unavailable, format!("{pubsub} waits for its subscribers")));
     }
     let expects_reply = replies.is_some();

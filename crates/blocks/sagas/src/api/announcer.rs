@@ -34,7 +34,7 @@ pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) 
             changes.changed().await;
         }
         // Until this process may publish, it leaves the work to others.
-        while awaits_subscribers(&host) {
+        while is_any_destination_waiting(&host) {
             host.world.sleep(PAUSE).await;
         }
     };
@@ -51,7 +51,7 @@ pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) 
     }
 }
 
-fn awaits_subscribers(host: &Host) -> bool {
+fn is_any_destination_waiting(host: &Host) -> bool {
     let components = host.components.load();
     let mut destinations = components.workflows.iter().flat_map(|it| &it.announce);
     destinations.any(|to| outrigger_events::api::awaits_subscribers(host, &to.pubsub))
@@ -100,6 +100,11 @@ async fn serve(host: Arc<Host>, space: Space, all: KeyRange) {
             changes.changed().await;
             continue;
         };
+        // That wait is listed as a problem of its own.
+        if is_any_destination_waiting(&host) {
+            host.world.sleep(PAUSE).await;
+            continue;
+        }
         let what = "the starts and ends of workflows are not announced";
         let listed =
             ListedProblem::new(Severity::Error, "announcements-stuck", &host.storage_name(), what);

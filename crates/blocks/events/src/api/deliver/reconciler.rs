@@ -446,6 +446,7 @@ impl Reconciler {
                 Ok(served) => {
                     let (pubsub, topic) = (&served.subscription.pubsub, &served.subscription.topic);
                     tracing::info!(%pubsub, %topic, "subscribed");
+                    served.component.broker.record_subscription(topic);
                     self.refusals.remove(&key);
                     if let Some(old) = self.serving.insert(key, served) {
                         self.retire(old);

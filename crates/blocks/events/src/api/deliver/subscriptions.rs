@@ -254,11 +254,6 @@ impl Subscriptions {
         self.shared.is_complete.load(Ordering::Acquire) || !self.shared.target.ask_for_subscriptions
     }
 
-    /// Whether the app has been found to listen, and has not ended since.
-    pub(crate) fn is_attached(&self) -> bool {
-        self.shared.desired.borrow().stage == Stage::Serve
-    }
-
     /// Ends a pause.
     pub async fn resume(&self) {
         self.apply(|desired| desired.paused = false).await;
