@@ -217,6 +217,16 @@ async fn a_paused_subscriber_declares_its_deleted_queue_again() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_publish_that_comes_before_the_reader_declares_its_temporary_queue_again() -> Result<()> {
+    let broker = broker(&[]);
+    let recorder = Recorder::acks(0);
+    let _handle = subscribe(&broker, options("raced", &[]), &recorder).await?;
+    server().ask("DELETE", "queues/%2F/app-raced", &Value::Null)?;
+    publish(&broker, "raced", &["1"]).await?;
+    recorder.received(1).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_instance_whose_app_is_down_passes_on_its_events_and_its_role() -> Result<()> {
     let pass_on = async |topic: &str, is_single: &str| {
         let broker = broker(&[SHORT_WAIT, ORDERED]);

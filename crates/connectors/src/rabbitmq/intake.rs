@@ -72,7 +72,7 @@ pub(super) struct Terms {
     pub(super) returns_first: bool,
     /// Whether a message without further retries goes back to the queue.
     pub(super) requeues: bool,
-    pub(super) routing: Option<Routing>,
+    pub(super) routing: Option<Arc<Routing>>,
     pub(super) dead_letters: Option<DeadLetters>,
     /// After how many deliveries a message is renewed.
     pub(super) renew_after: Option<i64>,

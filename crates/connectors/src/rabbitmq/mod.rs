@@ -19,6 +19,7 @@ mod publisher;
 mod pubsub;
 mod reader;
 mod server;
+mod temporary;
 mod topology;
 
 pub(crate) use binding::open as open_binding;

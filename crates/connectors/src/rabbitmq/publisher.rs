@@ -7,6 +7,7 @@ use super::{
     fault::{Fault, refusal},
     message::Outgoing,
     server::Server,
+    temporary::TemporaryQueues,
     topology::{Exchange, Queue},
 };
 use futures_util::future::join_all;
@@ -49,6 +50,7 @@ type Slot = Arc<tokio::sync::Mutex<Option<Arc<Outlet>>>>;
 
 pub(super) struct Publisher {
     pub(super) server: Arc<Server>,
+    pub(super) temporary_queues: TemporaryQueues,
     slots: Mutex<BTreeMap<Key, Slot>>,
 }
 
@@ -64,7 +66,7 @@ struct Outlet {
 
 impl Publisher {
     pub(super) fn new(server: Arc<Server>) -> Self {
-        Self { server, slots: Mutex::default() }
+        Self { server, temporary_queues: TemporaryQueues::default(), slots: Mutex::default() }
     }
 
     /// Sends `messages` in order, and returns the result of each.
@@ -147,7 +149,10 @@ impl Publisher {
         let connection = server.publishing_connection().await?;
         check_unblocked(connection.status())?;
         match to {
-            Destination::Topic(it) | Destination::Subscribers(it) => it.declare(server).await?,
+            Destination::Topic(it) | Destination::Subscribers(it) => {
+                it.declare(server).await?;
+                Box::pin(self.temporary_queues.restore(server, it)).await;
+            }
             Destination::Queue(queue) => match queue.declare(server).await {
                 // Anybody may publish to the exclusive queue of another connection.
                 Err(Fault::Client(error))

@@ -8,6 +8,7 @@ use super::{
     publisher::{Destination, Publisher},
     reader::QueueReader,
     server::Server,
+    temporary::TemporaryQueue,
     topology::{DeadLetters, Exchange, Queue, Routing, short},
 };
 use crate::{
@@ -38,6 +39,7 @@ pub(crate) struct RabbitBroker {
     publisher: Arc<Publisher>,
     options: Arc<Options>,
     subscription: Arc<Subscription>,
+    temporary_queue: Arc<TemporaryQueue>,
     /// The group of the app's subscriptions, which is the only one that Dapr has.
     own_group: Arc<str>,
     queues: Arc<Mutex<Queues>>,
@@ -60,6 +62,7 @@ impl RabbitBroker {
             publisher: Arc::new(Publisher::new(Server::open(settings, context)?)),
             options: Arc::new(Options::read(settings)?),
             subscription: Arc::default(),
+            temporary_queue: Arc::default(),
             own_group: settings.text("consumerID").unwrap_or(&context.app_id).into(),
             queues: Arc::default(),
         })
@@ -242,9 +245,13 @@ impl RabbitBroker {
         // Events that go back to such a queue can be overtaken by those that another consumer has got already.
         let guards_order =
             options.is_ordered && (is_auto_deleted || (is_single_active && is_classic));
+        let routing = Arc::new(Routing { exchange, queue, keys });
+        if is_auto_deleted {
+            self.publisher.temporary_queues.add(&self.temporary_queue, &routing);
+        }
         let terms = Terms {
-            queue: queue.name.clone(),
-            routing: Some(Routing { exchange, queue, keys }),
+            queue: routing.queue.name.clone(),
+            routing: Some(routing),
             prefetch: match options.prefetch {
                 Some(count) if !options.is_ordered => count,
                 _ if guards_order => 1,
@@ -329,7 +336,11 @@ impl ExternalBroker for RabbitBroker {
         options: &SubscribeOptions,
     ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
         let subscription = Subscription::read(options).map_err(|fault| fault.to_string())?;
-        Ok(Some(Arc::new(Self { subscription: Arc::new(subscription), ..self.clone() })))
+        Ok(Some(Arc::new(Self {
+            subscription: Arc::new(subscription),
+            temporary_queue: Arc::default(),
+            ..self.clone()
+        })))
     }
 
     fn group<'a>(&'a self, group: &'a str) -> &'a str {
