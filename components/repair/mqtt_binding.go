@@ -31,7 +31,7 @@ func (b *mqttBinding) Init(ctx context.Context, settings bindings.Metadata) erro
 func (b *mqttBinding) Read(ctx context.Context, handle bindings.Handler) error {
 	var settings pubsub.Metadata
 	settings.Properties = map[string]string{}
-	for _, name := range []string{"url", "consumerID", "cleanSession", "discardTopics", "sessionPerTopic", "caCert", "clientCert", "clientKey"} {
+	for _, name := range []string{"url", "consumerID", "cleanSession", "discardTopics", "caCert", "clientCert", "clientKey"} {
 		if value, ok := b.settings.GetProperty(name); ok {
 			settings.Properties[name] = value
 		}

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/dapr/components-contrib/pubsub"
@@ -31,6 +32,8 @@ const (
 	brokerTimeout        = 20 * time.Second
 	disconnectMillis     = 100
 	subscriptionRejected = 0x80
+	// An app opens its subscriptions within this time of each other.
+	subscribingTime = 5 * time.Second
 	// After so many attempts, a waiting message is logged.
 	attemptsUntilWarning = 120
 )
@@ -49,10 +52,12 @@ type mqttSession struct {
 	client   paho.Client
 	settings mqttSettings
 	// Its keys are the messages that wait for a subscription, as *pubsub.NewMessage.
-	unclaimed sync.Map
+	unclaimed      sync.Map
+	hasReconnected atomic.Bool
 
 	mutex         sync.Mutex
 	subscriptions map[string]mqttSubscription // By topic filter.
+	firstRouted   map[string]time.Time        // By topic filter, also for subscriptions that have ended.
 	// Ends with the current connection. Its messages cannot be acknowledged later, and the broker sends them again.
 	connection   context.Context
 	disconnected context.CancelFunc
@@ -60,7 +65,7 @@ type mqttSession struct {
 
 // connectSession connects with the client id settings.ConsumerID.
 func connectSession(ctx context.Context, options paho.ClientOptions, settings mqttSettings, log logger.Logger) (*mqttSession, error) {
-	s := &mqttSession{log: log, settings: settings, subscriptions: map[string]mqttSubscription{}}
+	s := &mqttSession{log: log, settings: settings, subscriptions: map[string]mqttSubscription{}, firstRouted: map[string]time.Time{}}
 	s.connection, s.disconnected = context.WithCancel(context.Background())
 	options.SetClientID(settings.ConsumerID).SetCleanSession(settings.CleanSession)
 	options.SetDefaultPublishHandler(s.receive).SetOrderMatters(false).SetAutoAckDisabled(true)
@@ -68,7 +73,10 @@ func connectSession(ctx context.Context, options paho.ClientOptions, settings mq
 	options.SetConnectionLostHandler(func(_ paho.Client, err error) {
 		log.Warnf("the connection of %s to the broker is lost: %v", settings.ConsumerID, err)
 	})
-	options.SetReconnectingHandler(func(paho.Client, *paho.ClientOptions) { s.abandonMessages() })
+	options.SetReconnectingHandler(func(paho.Client, *paho.ClientOptions) {
+		s.hasReconnected.Store(true)
+		s.abandonMessages()
+	})
 	s.client = paho.NewClient(&options)
 	if err := await(ctx, s.client.Connect()); err != nil {
 		s.close()
@@ -126,6 +134,23 @@ func (s *mqttSession) route(filter string, subscription mqttSubscription) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	s.subscriptions[filter] = subscription
+	if _, ok := s.firstRouted[filter]; !ok {
+		s.firstRouted[filter] = time.Now()
+	}
+}
+
+// mayDiscard reports whether a message of topic, which no subscription takes at present, is unwanted. A discarded filter may
+// overlap one that the app reads, so nothing is discarded before the app has subscribed.
+func (s *mqttSession) mayDiscard(topic string, now time.Time) bool {
+	matches := func(filter string) bool { return matchesTopic(filter, topic) }
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	for filter, since := range s.firstRouted {
+		if matches(filter) || now.Sub(since) < subscribingTime {
+			return false
+		}
+	}
+	return len(s.firstRouted) > 0 && slices.ContainsFunc(s.settings.discarded(), matches)
 }
 
 func (s *mqttSession) subscribe(ctx context.Context, filter string) error {
@@ -145,6 +170,10 @@ func (s *mqttSession) resubscribe(paho.Client) {
 	connection, subscriptions := s.current()
 	for _, filter := range s.settings.discarded() {
 		s.client.Unsubscribe(filter) // If this fails, the messages are still discarded.
+	}
+	// A second request on the first connection would bring retained messages twice.
+	if !s.hasReconnected.Load() {
+		return
 	}
 	for filter, subscription := range subscriptions {
 		if subscription.hasMoved {
@@ -192,9 +221,8 @@ func (s *mqttSession) receive(_ paho.Client, received paho.Message) {
 // deliver passes message to the matching subscriptions that are not yet in served.
 func (s *mqttSession) deliver(ctx context.Context, message *pubsub.NewMessage, served map[string]bool) error {
 	_, subscriptions := s.current()
-	matches := func(filter string) bool { return matchesTopic(filter, message.Topic) }
 	for filter, subscription := range subscriptions {
-		if matches(filter) && !served[filter] {
+		if matchesTopic(filter, message.Topic) && !served[filter] {
 			s.unclaimed.Delete(message)
 			served[filter] = false // It stays owed if the subscription ends for a while.
 			if err := subscription.handle(ctx, message); err != nil {
@@ -204,7 +232,7 @@ func (s *mqttSession) deliver(ctx context.Context, message *pubsub.NewMessage, s
 		}
 	}
 	isOwed := len(served) == 0 || slices.Contains(slices.Collect(maps.Values(served)), false)
-	if isOwed && !slices.ContainsFunc(s.settings.discarded(), matches) {
+	if isOwed && !s.mayDiscard(message.Topic, time.Now()) {
 		return errNoSubscription
 	}
 	return nil

@@ -1,6 +1,9 @@
 package repair
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 func TestTopicFilters(t *testing.T) {
 	for filter, want := range map[string]bool{
@@ -17,5 +20,22 @@ func TestTopicFilters(t *testing.T) {
 func TestTheClientIDOfATopicIsStable(t *testing.T) {
 	if got := (mqttSettings{ConsumerID: "shop"}).forTopic("abc").ConsumerID; got != "shop-ba7816bf8f01" {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestADiscardedPatternSparesTheTopicsThatTheAppReads(t *testing.T) {
+	session := mqttSession{settings: mqttSettings{DiscardTopics: "a/#"}}
+	start := time.Now()
+	if session.mayDiscard("a/read", start) {
+		t.Error("discarded before the first subscription")
+	}
+	session.firstRouted = map[string]time.Time{"a/read": start}
+	if session.mayDiscard("a/old", start) {
+		t.Error("discarded while the app subscribes")
+	}
+	for topic, want := range map[string]bool{"a/read": false, "a/old": true, "b": false} {
+		if session.mayDiscard(topic, start.Add(subscribingTime)) != want {
+			t.Errorf("%s: want %v", topic, want)
+		}
 	}
 }
