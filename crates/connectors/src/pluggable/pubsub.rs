@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{Mutex, mpsc, watch};
-use tonic::{Response, Status, Streaming};
+use tonic::{Code, Response, Status, Streaming};
 
 /// How long a component has to refuse a subscription. The protocol does not confirm one.
 const SUBSCRIBE_WAIT: Duration = Duration::from_millis(300);
@@ -93,10 +93,15 @@ impl PluggableBroker {
     }
 }
 
-fn publish_error(failure: &CallFailure) -> PublishError {
+fn publish_error(failure: &CallFailure, is_of_companion: bool) -> PublishError {
     let why = failure.to_string();
     match failure {
-        CallFailure::Refused(status) => PublishError::Status { code: status.code() as u16, why },
+        // Only the companion is known to use these codes solely for a message that it has not sent.
+        CallFailure::Refused(status) => match status.code() {
+            Code::Unavailable if is_of_companion => PublishError::Unavailable(why),
+            Code::InvalidArgument if is_of_companion => PublishError::External(why),
+            code => PublishError::Status { code: code as u16, why },
+        },
         _ if failure.did_nothing() => PublishError::Unavailable(why),
         _ => PublishError::Unknown(why),
     }
@@ -136,13 +141,16 @@ impl ExternalBroker for PluggableBroker {
                 match self.publish_bulk(topic, messages.clone(), due).await {
                     Ok(failed) => return bulk_result(count, failed),
                     Err(failure) if failure.is_unimplemented() => {}
-                    Err(failure) => return Err(publish_error(&failure)),
+                    Err(failure) => {
+                        return Err(publish_error(&failure, self.link.is_to_companion()));
+                    }
                 }
             }
             let mut results = Vec::with_capacity(count);
             for message in messages {
                 if let Err(failure) = self.publish_one(topic, message, due).await {
-                    results.resize(count, Err(publish_error(&failure)));
+                    results
+                        .resize(count, Err(publish_error(&failure, self.link.is_to_companion())));
                     break;
                 }
                 results.push(Ok(()));
@@ -376,4 +384,14 @@ fn only_the_entries_that_a_component_names_have_failed() {
     assert_eq!(PublishError::each(bulk_result(3, failed("1")), 3), [Ok(()), error.clone(), Ok(())]);
     assert_eq!(bulk_result(3, failed("3")), error);
     assert_eq!(bulk_result(3, Vec::new()), Ok(()));
+}
+
+#[cfg(test)]
+#[test]
+fn only_the_companion_is_believed_that_a_publish_had_no_effect() {
+    let down = CallFailure::Refused(Box::new(Status::unavailable("no connection")));
+    assert!(matches!(publish_error(&down, true), PublishError::Unavailable(_)));
+    assert!(matches!(publish_error(&down, false), PublishError::Status { .. }));
+    let invalid = CallFailure::Refused(Box::new(Status::invalid_argument("no such topic")));
+    assert!(publish_error(&invalid, true).is_refusal());
 }
