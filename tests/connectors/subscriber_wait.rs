@@ -18,6 +18,8 @@ const STORED_EVENTS: usize = 4;
 /// The announcements of a saga's start and end, and its step.
 const SAGA_EVENTS: usize = 3;
 const SUBSCRIBED: &str = r#""msg":"subscribed""#;
+const HISTORY: &str = "/v1.0-alpha1/workflows/dapr/one/history";
+const STEP_WAITS: &str = "waits for its subscribers";
 const GAVE_UP: &str = "has not subscribed within";
 
 fn bus(entries: &[(&str, &str)]) -> Result<String> {
@@ -111,10 +113,28 @@ fn stored_events_wait_until_their_own_app_has_subscribed() -> Result<()> {
 }
 
 #[test]
+fn a_step_does_not_wait_for_its_app_while_another_instance_is_ready() -> Result<()> {
+    let data = Folder::new("restart")?;
+    let starting = restart(&data, "beside", ports::free())?;
+    let node = store_events(starting, "beside")?;
+    until_shown(&node, HISTORY, STEP_WAITS);
+    let app = App::subscriber("bus", &["beside"])?;
+    let other = Start::sidecar("shop").data(data.path()).app_port(app.port);
+    let _other = other.resource("bus.yaml", &bus(&[])?).ready()?;
+    // Some of these run on each instance.
+    for id in 0..10 {
+        post(&node, &format!("/v1.0/workflows/dapr/order/start?instanceID={id}"), &json!({}))?;
+        until_shown(&node, &format!("/v1.0/workflows/dapr/{id}"), "COMPLETED");
+    }
+    assert!(!node.log().contains(GAVE_UP), "{}", node.log());
+    Ok(())
+}
+
+#[test]
 fn stored_events_and_steps_wait_for_other_apps_until_the_setting_is_removed() -> Result<()> {
     let waiting = bus(&[("waitForSubscribers", "1h")])?;
     let node = store_events(Start::sidecar("shop").resource("bus.yaml", &waiting), "other")?;
-    until_shown(&node, "/v1.0-alpha1/workflows/dapr/one/history", "waits for its subscribers");
+    until_shown(&node, HISTORY, STEP_WAITS);
     let (app, _billing) = billing("other")?;
     node.home.write("resources/bus.yaml", &bus(&[])?)?;
     drop(app.wait_for("/on/other", STORED_EVENTS + SAGA_EVENTS));

@@ -2,14 +2,20 @@
 
 use super::{PubsubComponent, readers::Store};
 use crate::{AnyBroker, ExternalBroker, relay::Gate};
-use outrigger_kernel::{Deadline, World, within};
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
 use outrigger_resources::{Issue, Settings, spellings};
 use outrigger_server::{
     Components, Host,
+    metadata::messages::RuntimeMetadata,
+    names::NOT_SERVED,
     problems::{ListedProblem, Reported, Severity, command_line, report},
+    registry::forward::{ForwardedRequest, other_processes},
 };
 use std::{
+    convert::Infallible,
+    future::{pending, ready},
     pin::pin,
     sync::{Arc, Weak},
     time::Duration,
@@ -21,6 +27,8 @@ const DELAY_MAX: Duration = Duration::from_secs(60 * 60);
 const OWN_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The timeout of a ping, and the pause between two. A shorter wait is part of every start, and is not reported.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the app's other instances are asked whether they have subscribed.
+const INSTANCE_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Reads the setting `waitForSubscribers`.
@@ -106,7 +114,7 @@ impl Wait {
                 "outbox events, delayed events and saga steps wait, because {cause}"
             );
             let _listed = self.report(&cause);
-            self.world.sleep(delay).await;
+            self.until_reachable_for(delay).await;
         }
         self.gate.delay_over.cancel();
     }
@@ -141,7 +149,9 @@ impl Wait {
                 Some(ping) => self.within(PING_INTERVAL, ping).await == Some(Ok(())),
                 None => true,
             };
-            self.world.sleep(PING_INTERVAL).await;
+            self.world
+                .sleep(if is_reachable { time.min(PING_INTERVAL) } else { PING_INTERVAL })
+                .await;
             if is_reachable {
                 time = time.saturating_sub(PING_INTERVAL);
             }
@@ -154,9 +164,22 @@ impl Wait {
             biased;
             () = self.gate.app_subscribed.cancelled() => {}
             false = expects_app => {}
+            never = self.watch_other_instances() => match never {},
         }
         self.poll_until(|host| !host.blocks.iter().any(|it| it.is_subscribing(host, &self.pubsub)))
             .await;
+    }
+
+    async fn watch_other_instances(&self) -> Infallible {
+        loop {
+            self.world.sleep(INSTANCE_INTERVAL).await;
+            let requests = self.host.upgrade().map(|host| ask_other_instances(&host, &self.pubsub));
+            let any_subscribed = requests.unwrap_or_default().any(ready);
+            if self.within(PING_INTERVAL, any_subscribed).await == Some(true) {
+                self.gate.subscribed_elsewhere.cancel();
+                return pending().await;
+            }
+        }
     }
 
     fn report(&self, cause: &str) -> Option<Reported> {
@@ -179,4 +202,35 @@ impl Wait {
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
         within(&*self.world, Deadline::after(&*self.world, time), work).await.ok()
     }
+}
+
+/// Asks each other instance of the app whether it has subscribed on `pubsub`. The registry also lists those that are starting.
+fn ask_other_instances(
+    host: &Host,
+    pubsub: &Arc<str>,
+) -> FuturesUnordered<BoxFuture<'static, bool>> {
+    let Some(registry) = host.registry.get() else { return FuturesUnordered::new() };
+    let request = ForwardedRequest {
+        app: host.storage_name(),
+        method: "GET".to_owned(),
+        uri: "/v1.0/metadata".to_owned(),
+        ..ForwardedRequest::default()
+    };
+    let mut nodes = other_processes(host);
+    nodes.retain(|node| node.app_names().any(|app| app == request.app));
+    let ask = |process: &str| {
+        let pubsub = Arc::clone(pubsub);
+        let response = (registry.send)(process, request.clone());
+        response.map(move |it| it.is_ok_and(|it| has_subscribed(&it.body, &pubsub))).boxed()
+    };
+    nodes.iter().map(|node| ask(&node.instance.id)).collect()
+}
+
+fn has_subscribed(metadata: &[u8], pubsub: &str) -> bool {
+    let Ok(RuntimeMetadata { mut subscriptions, .. }) = serde_json::from_slice(metadata) else {
+        return false;
+    };
+    subscriptions.retain(|it| it.pubsubname == pubsub);
+    !subscriptions.is_empty()
+        && subscriptions.iter().all(|it| !it.metadata.contains_key(NOT_SERVED))
 }

@@ -27,6 +27,8 @@ pub(crate) struct Gate {
     pub(crate) delay_over: CancellationToken,
     /// The subscriptions that deliver to the app's port are open, or refused for good.
     pub(crate) app_subscribed: CancellationToken,
+    /// Another instance of the app has subscribed, and so keeps the app's temporary groups.
+    pub(crate) subscribed_elsewhere: CancellationToken,
     pub(crate) opened: CancellationToken,
 }
 
@@ -38,6 +40,7 @@ impl Gate {
             record: Once::new(),
             delay_over: CancellationToken::new(),
             app_subscribed: CancellationToken::new(),
+            subscribed_elsewhere: CancellationToken::new(),
             opened: CancellationToken::new(),
         }
     }
@@ -67,10 +70,13 @@ impl AnyBroker {
         self.gate().is_some_and(|gate| !gate.delay.is_zero() && !gate.delay_over.is_cancelled())
     }
 
-    /// See [`crate::ExternalBroker::has_temporary_groups`].
+    /// Whether it awaits subscribers whose groups are temporary, and no other instance of the app is known to keep those.
     #[must_use]
-    pub fn has_temporary_groups(&self) -> bool {
-        matches!(self, Self::External(external) if external.broker.has_temporary_groups())
+    pub fn may_lack_own_groups(&self) -> bool {
+        let Self::External(external) = self else { return false };
+        self.awaits_subscribers()
+            && external.broker.has_temporary_groups()
+            && !external.gate.subscribed_elsewhere.is_cancelled()
     }
 
     /// Waits until it no longer [awaits subscribers](Self::awaits_subscribers).

@@ -102,14 +102,13 @@ impl Actions for HostActions {
     }
 }
 
-/// Whether a step must not publish yet. Another runtime cannot take the step over, so a wait for the app would delay sagas in every
-/// deploy. It is therefore only for brokers that would lose the event, and must not make the step fail.
+/// Whether a step must not publish yet. Unlike a stored event, it is not taken over by another runtime. So it waits for its app only
+/// where the event would be lost, and not so long that it fails.
 fn must_wait(host: &Host, attempt: &Attempt<'_>, topic: &Topic<'_>) -> bool {
     let broker = topic.broker();
     let latest_retry = host.world.wall().plus(TIME_TO_SPARE);
     let has_time = attempt.task.until_ms.is_none_or(|until| until > latest_retry.0);
-    broker.is_in_subscriber_delay()
-        || (broker.awaits_subscribers() && broker.has_temporary_groups() && has_time)
+    broker.is_in_subscriber_delay() || (broker.may_lack_own_groups() && has_time)
 }
 
 async fn publish(
