@@ -108,11 +108,6 @@ pub trait Block: Sync {
         false
     }
 
-    /// Whether the block has yet to subscribe to a topic of the component `pubsub`. Stored events for that broker wait meanwhile.
-    fn is_subscribing(&self, _host: &Host, _pubsub: &str) -> bool {
-        false
-    }
-
     /// Starts the work that calls the app, after [`Block::attach`] of all blocks.
     fn start(&self, _host: &Arc<Host>, _health: HealthWatch) {}
 

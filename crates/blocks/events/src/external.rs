@@ -87,11 +87,6 @@ pub trait ExternalBroker: Send + Sync + 'static {
         member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>>;
 
-    /// Whether a new group also gets the messages that were published before it existed.
-    fn keeps_for_new_groups(&self) -> bool {
-        false
-    }
-
     /// Whether the app's group ends with its last reader, so that it can be missing after any restart.
     fn has_temporary_groups(&self) -> bool {
         false

@@ -54,10 +54,6 @@ impl Block for SagasBlock {
         })
     }
 
-    fn is_subscribing(&self, host: &Host, pubsub: &str) -> bool {
-        Duties::is_subscribing(host, pubsub)
-    }
-
     fn drain<'a>(&self, host: &'a Host, _: Duration) -> BoxFuture<'a, ()> {
         Box::pin(async {
             if let Some(duties) = Duties::of(host) {

@@ -230,7 +230,7 @@ impl RabbitBroker {
         let is_new = self.remember(topic, group, &queue.name);
         if is_new && is_auto_deleted && !is_tail && options.auto_delete != Some(true) {
             tracing::warn!(
-                "RabbitMQ deletes the queue {} with its events whenever its last subscriber disconnects, and likewise a dead-letter queue: to keep them, set deletedWhenUnused to false, stop publishing, let the queue run empty, and stop all instances of the app once {}",
+                "RabbitMQ deletes the queue {} with its events whenever its last subscriber disconnects, and likewise a dead-letter queue: to keep them, set deletedWhenUnused to false, as the manual says under \"Change a queue that exists\" {}",
                 queue.name,
                 server.context.origin()
             );

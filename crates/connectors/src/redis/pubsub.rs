@@ -235,10 +235,6 @@ impl ExternalBroker for Streams {
         })
     }
 
-    fn keeps_for_new_groups(&self) -> bool {
-        true
-    }
-
     fn in_flight(&self, general: Option<u32>) -> Option<u32> {
         self.options.concurrency.into_iter().chain(general).min().or(self.default_in_flight())
     }

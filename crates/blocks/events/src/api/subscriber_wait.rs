@@ -1,4 +1,4 @@
-//! Opens the [gate](Gate) of each external broker: after the component's delay, and once this runtime's own subscriptions exist.
+//! Opens the [gate](Gate) of each external broker: after the component's delay, and once the app's temporary groups exist.
 
 use super::{PubsubComponent, readers::Store};
 use crate::{AnyBroker, ExternalBroker, relay::Gate};
@@ -15,9 +15,9 @@ use outrigger_server::{
 };
 use std::{
     convert::Infallible,
-    future::{pending, ready},
+    future::ready,
     pin::pin,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
 
@@ -27,9 +27,7 @@ const DELAY_MAX: Duration = Duration::from_secs(60 * 60);
 const OWN_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The timeout of a ping, and the pause between two. A shorter wait is part of every start, and is not reported.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the app's other instances are asked whether they have subscribed.
-const INSTANCE_INTERVAL: Duration = Duration::from_millis(500);
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reads the setting `waitForSubscribers`.
 pub(super) fn delay(settings: &Settings<'_>) -> Result<Option<Duration>, Issue> {
@@ -44,7 +42,7 @@ pub(super) fn delay(settings: &Settings<'_>) -> Result<Option<Duration>, Issue> 
 pub(super) fn gate(broker: &dyn ExternalBroker, delay: Option<Duration>) -> Gate {
     match delay {
         Some(Duration::ZERO) => Gate::open(),
-        None if broker.keeps_for_new_groups() => Gate::open(),
+        None if !broker.has_temporary_groups() => Gate::open(),
         _ => Gate::closed(delay.unwrap_or_default()),
     }
 }
@@ -69,9 +67,11 @@ pub(crate) fn start(host: &Arc<Host>, components: &Components) {
                 pubsub: Arc::clone(&component.name),
                 gate: Arc::clone(&external.gate),
             };
-            let may_listen = host.app.is_some();
+            // Without a configured port, this may be a script that ends before any wait would.
+            let may_lack_groups =
+                host.settings.app.port.is_some() && component.broker.has_temporary_groups();
             let has_subscribed = component.broker.has_recorded_subscription();
-            let expects_app = async move { may_listen && has_subscribed.await };
+            let expects_app = async move { may_lack_groups && has_subscribed.await };
             drop(host.world.spawn("wait for subscribers", Box::pin(wait.run(expects_app))));
         });
     }
@@ -100,8 +100,7 @@ impl Wait {
         tokio::select! {
             biased;
             () = stages => {}
-            // A reload has replaced the broker, and nothing publishes to it any more.
-            () = self.poll_until(|_| Arc::strong_count(&self.gate) == 1) => {}
+            () = self.until_unused() => {}
         }
     }
 
@@ -129,7 +128,7 @@ impl Wait {
             pubsub,
             "outbox events and delayed events wait until the app has subscribed"
         );
-        let _listed = self.report("the app or one of its triggers has not subscribed yet");
+        let _listed = self.report("the app has not subscribed yet");
         tokio::select! {
             biased;
             () = subscribed => {}
@@ -166,19 +165,14 @@ impl Wait {
             false = expects_app => {}
             never = self.watch_other_instances() => match never {},
         }
-        self.poll_until(|host| !host.blocks.iter().any(|it| it.is_subscribing(host, &self.pubsub)))
-            .await;
     }
 
     async fn watch_other_instances(&self) -> Infallible {
         loop {
-            self.world.sleep(INSTANCE_INTERVAL).await;
+            self.world.sleep(POLL_INTERVAL).await;
             let requests = self.host.upgrade().map(|host| ask_other_instances(&host, &self.pubsub));
-            let any_subscribed = requests.unwrap_or_default().any(ready);
-            if self.within(PING_INTERVAL, any_subscribed).await == Some(true) {
-                self.gate.subscribed_elsewhere.cancel();
-                return pending().await;
-            }
+            let answer = self.within(PING_INTERVAL, requests.unwrap_or_default().any(ready)).await;
+            self.gate.is_subscribed_elsewhere.store(answer == Some(true), Ordering::Relaxed);
         }
     }
 
@@ -192,9 +186,9 @@ impl Wait {
         Some(report(&host, problem.next(command_line("metadata", &[], Some(&app)))))
     }
 
-    /// Also returns once the app has been removed.
-    async fn poll_until(&self, is_done: impl Fn(&Host) -> bool) {
-        while self.host.upgrade().is_some_and(|host| !is_done(&host)) {
+    /// Returns once a reload or a stop has dropped the broker, which has the only other references to the gate.
+    async fn until_unused(&self) {
+        while Arc::strong_count(&self.gate) > 1 {
             self.world.sleep(POLL_INTERVAL).await;
         }
     }

@@ -111,10 +111,6 @@ impl ExternalBroker for PrefixedTopics {
         self.broker.retries_for_ever()
     }
 
-    fn keeps_for_new_groups(&self) -> bool {
-        self.broker.keeps_for_new_groups()
-    }
-
     fn has_temporary_groups(&self) -> bool {
         self.broker.has_temporary_groups()
     }

@@ -3,15 +3,22 @@
 //! RabbitMQ and most other brokers keep nothing for a group that has not subscribed yet. An app chooses when it publishes, but a
 //! starting runtime would publish all overdue events at once. `api/subscriber_wait.rs` opens the gate.
 //!
-//! An app says what it subscribes to only once it listens, and a job that only publishes may never do so. So the store records
-//! whether the app has ever subscribed on a broker, and only such an app is waited for.
+//! It is closed only if the component asks for a delay, or if the app's groups are temporary, so that a restart ends them. An app says
+//! what it subscribes to only once it listens, and a job that only publishes may never do so. So the store records whether the app
+//! has ever had a temporary group, and only such an app is waited for.
 
 use crate::{AnyBroker, tables::SUBSCRIBED};
 use bytes::Bytes;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, Write};
 use outrigger_work::until_done;
-use std::{sync::Once, time::Duration};
+use std::{
+    sync::{
+        Once,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
 
 const WHAT: &str = "record of subscriptions";
@@ -27,8 +34,7 @@ pub(crate) struct Gate {
     pub(crate) delay_over: CancellationToken,
     /// The subscriptions that deliver to the app's port are open, or refused for good.
     pub(crate) app_subscribed: CancellationToken,
-    /// Another instance of the app has subscribed, and so keeps the app's temporary groups.
-    pub(crate) subscribed_elsewhere: CancellationToken,
+    pub(crate) is_subscribed_elsewhere: AtomicBool,
     pub(crate) opened: CancellationToken,
 }
 
@@ -40,7 +46,7 @@ impl Gate {
             record: Once::new(),
             delay_over: CancellationToken::new(),
             app_subscribed: CancellationToken::new(),
-            subscribed_elsewhere: CancellationToken::new(),
+            is_subscribed_elsewhere: AtomicBool::new(false),
             opened: CancellationToken::new(),
         }
     }
@@ -70,13 +76,14 @@ impl AnyBroker {
         self.gate().is_some_and(|gate| !gate.delay.is_zero() && !gate.delay_over.is_cancelled())
     }
 
-    /// Whether it awaits subscribers whose groups are temporary, and no other instance of the app is known to keep those.
+    /// Whether another instance of the app is known to keep the temporary groups that this one awaits.
     #[must_use]
-    pub fn may_lack_own_groups(&self) -> bool {
-        let Self::External(external) = self else { return false };
-        self.awaits_subscribers()
-            && external.broker.has_temporary_groups()
-            && !external.gate.subscribed_elsewhere.is_cancelled()
+    pub fn is_subscribed_elsewhere(&self) -> bool {
+        self.gate().is_some_and(|gate| gate.is_subscribed_elsewhere.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn has_temporary_groups(&self) -> bool {
+        matches!(self, Self::External(external) if external.broker.has_temporary_groups())
     }
 
     /// Waits until it no longer [awaits subscribers](Self::awaits_subscribers).
@@ -86,8 +93,11 @@ impl AnyBroker {
         }
     }
 
-    /// Records in the background that the app has subscribed to `topic` on its port. One topic is enough.
+    /// Records in the background that the app has a temporary group for `topic`. One topic is enough.
     pub(crate) fn record_subscription(&self, topic: &str) {
+        if !self.has_temporary_groups() {
+            return;
+        }
         let Some((gate, outgoing)) = self.gate().zip(self.outgoing()) else { return };
         gate.record.call_once(|| {
             let is_recorded = self.has_recorded_subscription();

@@ -108,7 +108,8 @@ fn must_wait(host: &Host, attempt: &Attempt<'_>, topic: &Topic<'_>) -> bool {
     let broker = topic.broker();
     let latest_retry = host.world.wall().plus(TIME_TO_SPARE);
     let has_time = attempt.task.until_ms.is_none_or(|until| until > latest_retry.0);
-    broker.is_in_subscriber_delay() || (broker.may_lack_own_groups() && has_time)
+    broker.is_in_subscriber_delay()
+        || (broker.awaits_subscribers() && !broker.is_subscribed_elsewhere() && has_time)
 }
 
 async fn publish(

@@ -34,7 +34,7 @@ pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) 
             changes.changed().await;
         }
         // Until this process may publish, it leaves the work to others.
-        while is_any_destination_waiting(&host) {
+        while must_wait(&host) {
             host.world.sleep(PAUSE).await;
         }
     };
@@ -51,10 +51,12 @@ pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) 
     }
 }
 
-fn is_any_destination_waiting(host: &Host) -> bool {
+/// Whether nothing can be announced yet, because the brokers of all documents await their subscribers.
+fn must_wait(host: &Host) -> bool {
     let components = host.components.load();
-    let mut destinations = components.workflows.iter().flat_map(|it| &it.announce);
-    destinations.any(|to| outrigger_events::api::awaits_subscribers(host, &to.pubsub))
+    let mut destinations = components.workflows.iter().flat_map(|it| &it.announce).peekable();
+    destinations.peek().is_some()
+        && destinations.all(|to| outrigger_events::api::awaits_subscribers(host, &to.pubsub))
 }
 
 async fn page(space: &Space, range: &KeyRange) -> Vec<Stored> {
@@ -101,7 +103,7 @@ async fn serve(host: Arc<Host>, space: Space, all: KeyRange) {
             continue;
         };
         // That wait is listed as a problem of its own.
-        if is_any_destination_waiting(&host) {
+        if must_wait(&host) {
             host.world.sleep(PAUSE).await;
             continue;
         }

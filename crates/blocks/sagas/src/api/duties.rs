@@ -5,7 +5,6 @@ use super::{
 };
 use crate::{Sagas, tables::Names};
 use futures_util::future::join_all;
-use outrigger_events::api::PubsubComponent;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::Space;
 use outrigger_resources::saga::{TopicName, Trigger};
@@ -18,7 +17,7 @@ use outrigger_work::until_done;
 use outrigger_workflow::{Destination, Workflows};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 use tokio::sync::watch;
@@ -40,19 +39,6 @@ pub(super) enum Duty {
     Replies(TopicName),
 }
 
-impl Duty {
-    /// The topic that its task reads at present.
-    fn topic(&self, host: &Host) -> Option<&TopicName> {
-        match self {
-            Self::Replies(topic) => Some(topic),
-            Self::Trigger { trigger, .. } => match &**trigger {
-                Trigger::Topic { topic, .. } if !*host.standby.borrow() => Some(topic),
-                _ => None,
-            },
-        }
-    }
-}
-
 /// What the `name` of a trigger adds to that of its saga.
 pub(super) fn trigger_suffix(name: &str) -> String {
     if name.is_empty() { String::new() } else { format!("--{name}") }
@@ -63,8 +49,6 @@ pub(super) fn trigger_suffix(name: &str) -> String {
 pub(super) struct Stages {
     /// Cancelled once it misses nothing that happens from then on.
     pub(super) ready: CancellationToken,
-    /// The component through which it has last subscribed.
-    pub(super) subscribed: watch::Sender<Weak<PubsubComponent>>,
     pub(super) stop: CancellationToken,
     ended: CancellationToken,
     /// When it was started, together with the other tasks of the same reload.
@@ -226,28 +210,6 @@ impl Duties {
             matches!(duty, Duty::Replies(it) if it == topic) && stages.ready.is_cancelled()
         };
         self.running().iter().any(is_read)
-    }
-
-    /// Whether a trigger or a reply topic has yet to be subscribed on the present broker of the component `pubsub`.
-    pub(crate) fn is_subscribing(host: &Host, pubsub: &str) -> bool {
-        let components = host.components.load();
-        let Some(component) = components.of::<PubsubComponent>().get(pubsub) else { return false };
-        let Some(duties) = Self::of(host) else {
-            // The first reload has yet to reach this block.
-            return Workflows::of(host).is_some() && !components.workflows.is_empty();
-        };
-        let is_readable = |it: &TopicName| {
-            it.pubsub == pubsub && component.can_subscribe(&host.app_id, &it.topic)
-        };
-        let mut missing = duties.wanted(host);
-        missing.retain(|duty| duty.topic(host).is_some_and(is_readable));
-        for (duty, stages) in duties.running().iter() {
-            let subscribed = stages.subscribed.borrow().upgrade();
-            if subscribed.is_some_and(|it| it.broker.is(&component.broker)) {
-                missing.retain(|other| other != duty);
-            }
-        }
-        !missing.is_empty()
     }
 
     /// Starts no more instances, and leaves the topics to other processes.

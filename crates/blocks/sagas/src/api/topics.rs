@@ -100,7 +100,6 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
             }
         };
         problem = None;
-        stages.subscribed.send_replace(Arc::downgrade(&component));
         stages.ready.cancel();
         let is_same = |new: Arc<PubsubComponent>| {
             new.broker.is(&component.broker)
