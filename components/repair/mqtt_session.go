@@ -139,9 +139,12 @@ func (s *mqttSession) route(filter string, subscription mqttSubscription) {
 	}
 }
 
-// mayDiscard reports whether a message of topic, which no subscription takes at present, is unwanted. A discarded filter may
-// overlap one that the app reads, so nothing is discarded before the app has subscribed.
+// mayDiscard reports whether a message of topic, which no subscription takes at present, is unwanted. A discarded pattern may
+// cover topics that the app reads, so it applies only after the app has subscribed.
 func (s *mqttSession) mayDiscard(topic string, now time.Time) bool {
+	if slices.Contains(s.settings.discarded(), topic) {
+		return true
+	}
 	matches := func(filter string) bool { return matchesTopic(filter, topic) }
 	s.mutex.Lock()
 	defer s.mutex.Unlock()

@@ -24,8 +24,11 @@ func TestTheClientIDOfATopicIsStable(t *testing.T) {
 }
 
 func TestADiscardedPatternSparesTheTopicsThatTheAppReads(t *testing.T) {
-	session := mqttSession{settings: mqttSettings{DiscardTopics: "a/#"}}
+	session := mqttSession{settings: mqttSettings{DiscardTopics: "a/#, named"}}
 	start := time.Now()
+	if !session.mayDiscard("named", start) {
+		t.Error("kept a topic that is named exactly")
+	}
 	if session.mayDiscard("a/read", start) {
 		t.Error("discarded before the first subscription")
 	}
