@@ -6,6 +6,7 @@ mod gateway;
 mod namespaces;
 mod sagas;
 mod spread;
+mod stand_ins;
 mod streams;
 mod waiting;
 
