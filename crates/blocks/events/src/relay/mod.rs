@@ -9,7 +9,7 @@
 //!
 //! Each of those reads its own records, and deletes the ones that the relay is done with. All the rest is decided here: events keep the
 //! order of their key (`batches.rs`), wait while the broker is down, and become dead letters if it keeps refusing them (`refusals.rs`).
-//! After a start they first wait for their subscribers (`gate.rs`), and meanwhile leave the work to the app's other runtimes.
+//! After a start, events may first have to wait for their subscribers (`gate.rs`).
 //! An event whose topic is in the store where it waits needs no relay: one commit moves it there.
 //! The outbox table of a PostgreSQL binding is the user's own: it is an input binding, whose refused rows stay there to be edited.
 
