@@ -99,11 +99,17 @@ fn consumers_go_on_during_a_memory_alarm() {
 #[test]
 #[ignore = "a long form"]
 fn the_queues_are_deleted() {
+    const ROUNDS: usize = 20;
+    const RECOVERY: Duration = Duration::from_secs(1);
     let (server, access) = single();
-    super::events_flow_during(&access, 1, || {
-        for queue in QUEUES {
+    let consumers = Consumers::start(&access, 0);
+    // The writers do not wait for the consumers, since the wait for one side's lost event would hide the other side's gap.
+    let mut writers = Writers::publishing(&access);
+    writers.during(|| {
+        for queue in QUEUES.repeat(ROUNDS) {
             server.ask("DELETE", &format!("queues/%2F/{queue}"), &Value::Null).unwrap();
+            thread::sleep(RECOVERY);
         }
-        thread::sleep(INTERVAL);
     });
+    writers.judge_events(&[&consumers], REDELIVERY, 0);
 }

@@ -27,8 +27,8 @@ use source::{ALL_VERDICTS, ReaderSource};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
-/// The backoff before a new reader is opened.
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
+/// The backoff before a new reader is opened. A deleted queue of RabbitMQ misses the events of the first pause.
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(1));
 /// The timeout of every request to the broker, except waiting for messages.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a paused subscription stays in its group: an app that only restarts causes no rebalance.
