@@ -13,6 +13,7 @@ mod delivery;
 mod encryption;
 mod engine_postgres;
 mod engine_postgres_node;
+mod interrupted_streams;
 mod kafka;
 mod kafka_avro;
 mod kafka_logins;

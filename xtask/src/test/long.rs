@@ -239,6 +239,8 @@ fn failover() -> Result<Tally> {
         "state_stacks::",
         "delivery::",
         "outbox::",
+        "subscriber_wait::",
+        "interrupted_streams::",
     ]);
     tally::run(&mut command)
 }

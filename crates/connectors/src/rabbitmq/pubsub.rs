@@ -26,6 +26,7 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
+use tokio::sync::oneshot;
 
 /// How many queues are remembered.
 const QUEUES_MAX: usize = 10_000;
@@ -215,12 +216,33 @@ impl RabbitBroker {
     }
 
     async fn open_reader(&self, topic: &str, group: &str) -> Result<QueueReader, Fault> {
+        let queue = self.queue(topic, group)?;
+        if !queue.auto_delete {
+            return self.declare_and_consume(topic, group, queue).await;
+        }
+        // The server deletes a temporary queue only after it has had a consumer. So this goes on if the caller gives up.
+        let broker = self.clone();
+        let topic = topic.to_owned();
+        let group = group.to_owned();
+        let (sender, opened) = oneshot::channel();
+        let opening = async move {
+            drop(sender.send(broker.declare_and_consume(&topic, &group, queue).await))
+        };
+        drop(self.server().context.world.spawn("RabbitMQ subscription", Box::pin(opening)));
+        opened.await.unwrap_or(Err(Fault::Cancelled))
+    }
+
+    async fn declare_and_consume(
+        &self,
+        topic: &str,
+        group: &str,
+        mut queue: Queue,
+    ) -> Result<QueueReader, Fault> {
         let server = self.server();
         let options = &*self.options;
         let is_tail = group.starts_with(TAIL_GROUP);
         let exchange = self.exchange(topic)?;
         let keys = self.routing_keys(group)?;
-        let mut queue = self.queue(topic, group)?;
         let mut dead_letters = None;
         if options.has_dead_letters && !is_tail {
             dead_letters = Some(self.add_dead_letters(&mut queue).await?);

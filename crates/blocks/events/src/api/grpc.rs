@@ -27,6 +27,7 @@ use outrigger_proto::runtime::v1::{
     subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as RequestKind,
 };
 use outrigger_server::{
+    Host,
     errors::Fault,
     grpc::{Answer, Call, Rpc, rpc},
     idempotency::RequestKey,
@@ -101,6 +102,8 @@ type EndedByApp = OnceLock<Option<Status>>;
 
 /// The timeout for the app's initial request.
 const OPENING_MAX: Duration = Duration::from_secs(30);
+/// How often reloads may interrupt the opening of a stream.
+const OPENING_ATTEMPTS: u32 = 3;
 
 /// Opens a subscription; the response is the stream of its events.
 async fn subscribe(
@@ -111,15 +114,8 @@ async fn subscribe(
     let (pubsub, opening) = initial(&*host.world, &mut incoming).await?;
     // A stream that opens with the runtime must not get events before the rollouts are read.
     drop(outrigger_server::calls::presence::standby(host).await);
-    if let Some(conflict) =
-        ReservedTopics::against_app(&host.components.load(), &pubsub, &opening.topic)
-    {
-        return Err(refused(&pubsub, &StreamRefused::Invalid(conflict.to_string())).into());
-    }
-    let opened = Subscriptions::of(host).open_stream(find(host, &pubsub)?, opening).await;
-    let opened = opened.map_err(|why| refused(&pubsub, &why))?;
+    let (events, verdicts) = open(host, &pubsub, &opening).await?;
     tracing::info!(app_id = &*host.app_id, pubsub, "the app has opened a stream of events");
-    let (events, verdicts) = opened;
     let by_app = Arc::<EndedByApp>::default();
     let listening =
         x.stop.clone().run_until_cancelled_owned(listen(incoming, verdicts, Arc::clone(&by_app)));
@@ -142,6 +138,26 @@ async fn subscribe(
         }
     };
     Ok(Response::new(responses(events, failure, x.stop)))
+}
+
+/// Opens a stream, on the new component if a reload comes in between. Not every SDK retries a refused opening.
+async fn open(
+    host: &Arc<Host>,
+    pubsub: &str,
+    opening: &StreamOpening,
+) -> Result<(Incoming, Verdicts), Fault> {
+    for _ in 0..OPENING_ATTEMPTS {
+        if let Some(conflict) =
+            ReservedTopics::against_app(&host.components.load(), pubsub, &opening.topic)
+        {
+            return Err(refused(pubsub, &StreamRefused::Invalid(conflict.to_string())));
+        }
+        match Subscriptions::of(host).open_stream(find(host, pubsub)?, opening.clone()).await {
+            Err(StreamRefused::Changed) => {}
+            opened => return opened.map_err(|why| refused(pubsub, &why)),
+        }
+    }
+    Err(refused(pubsub, &StreamRefused::Changed))
 }
 
 /// Reads the initial request of a stream.
@@ -171,7 +187,7 @@ fn refused(pubsub: &str, why: &StreamRefused) -> Fault {
             let fault = Fault::new(&codes::PUBSUB_SUBSCRIBE, why.to_string());
             return fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument);
         }
-        StreamRefused::Stopping => {
+        StreamRefused::Stopping | StreamRefused::Changed => {
             let fault = Fault::new(&codes::PUBSUB_SUBSCRIBE, why.to_string());
             return fault.status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable);
         }

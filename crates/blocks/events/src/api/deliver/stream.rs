@@ -85,6 +85,9 @@ pub(crate) enum StreamRefused {
     /// The runtime is stopping.
     #[error("the runtime is stopping")]
     Stopping,
+    /// A reload has ended the stream while it was opening.
+    #[error("the component has changed; subscribe again")]
+    Changed,
     /// The broker refused.
     #[error(transparent)]
     Broker(#[from] SubscribeError),
@@ -120,7 +123,7 @@ struct StreamTopic {
     component: watch::Sender<Arc<PubsubComponent>>,
     listeners: Arc<Listeners>,
     /// The result of subscribing at the broker; `None` until it is known.
-    opened: watch::Sender<Option<Result<(), SubscribeError>>>,
+    opened: watch::Sender<Option<Result<(), StreamRefused>>>,
     /// Set to the grace period when the streams are to end.
     stop: watch::Sender<Option<Duration>>,
 }
@@ -152,7 +155,7 @@ impl StreamingSubscriptions {
         let mut opened = topic.opened.subscribe();
         // The sender is in `topic`.
         let opened = opened.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
-        opened.unwrap_or(Err(SubscribeError::Closed))?;
+        opened.unwrap_or(Err(StreamRefused::Stopping))?;
         Ok(channel.into_stream())
     }
 
@@ -374,7 +377,8 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         let subscribed = tokio::select! {
             biased;
             _ = until_ended(&guard, &topic, None) => {
-                topic.opened.send_replace(Some(Err(SubscribeError::Closed)));
+                let why = if streams.is_closed() { StreamRefused::Stopping } else { StreamRefused::Changed };
+                topic.opened.send_replace(Some(Err(why)));
                 break;
             }
             subscribed = component.broker.subscribe(options, Arc::clone(&consumer)) => subscribed,
@@ -393,7 +397,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
             Err(error) => {
                 // Before the response, so that a client that retries starts afresh.
                 drop(guard);
-                topic.opened.send_replace(Some(Err(error)));
+                topic.opened.send_replace(Some(Err(error.into())));
                 break;
             }
         };
