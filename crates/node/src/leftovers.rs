@@ -2,19 +2,19 @@
 
 pub(crate) mod renamed_sagas;
 
-use crate::{Node, blocks::BLOCKS, resources::Loaded};
+use crate::{Node, blocks::BLOCKS, peers::PeerProcesses, resources::Loaded};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_coordination::Registry;
+use outrigger_coordination::{Registry, RegistryError};
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_resources::Body;
 use outrigger_server::{
     Adopts, Components, Host, Leftover, Waits,
     problems::{self, ListedProblem, Severity},
-    registry::forward::ForwardedRequest,
+    registry::forward::{ForwardError, ForwardedRequest},
     storage_name,
 };
-use std::{sync::Arc, time::Duration};
+use std::{future::ready, io::ErrorKind, sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
 /// The code of a refusal to leave work behind.
@@ -29,6 +29,7 @@ const MARGIN: Duration = Duration::from_millis(250);
 const DRAINED_WITHIN: Duration = Duration::from_secs(5);
 /// How long another runtime has to show that it runs.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const ASKING_PAUSE: Duration = Duration::from_millis(500);
 /// The pause between two searches: while something is left or unknown, and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_secs(600);
@@ -112,41 +113,51 @@ pub(crate) async fn refuse_start(
 /// Whether another runtime of the app with the storage name `app` answers.
 /// This one has had no heartbeats yet, and the registry also has crashed processes.
 async fn runs_elsewhere(node: &Node, app: &str) -> bool {
-    any_runs_elsewhere(node, &|name| name == app).await
+    let is_app = |name: &str| name == app;
+    let asking = any_runs_elsewhere(node, &is_app, ANSWER_WITHIN);
+    let answer = within(&*node.world, Deadline::after(&*node.world, ANSWER_WITHIN), asking).await;
+    matches!(answer, Ok(Ok(true)))
 }
 
-/// The same for all apps whose storage name `counts`.
+/// The same for all apps whose storage name `counts`. Their runtimes have `patience` to answer, once the registry is read.
 pub(crate) async fn any_runs_elsewhere(
     node: &Node,
     counts: &(dyn Fn(&str) -> bool + Sync),
-) -> bool {
+    patience: Duration,
+) -> Result<bool, RegistryError> {
     let (Some(peers), Ok(Some(space))) = (node.engines.peers(), node.engines.durable()) else {
-        return false;
+        return Ok(false);
     };
-    let asking = async {
-        let mut answers = FuturesUnordered::new();
-        for process in Registry::new(space).processes().await.unwrap_or_default() {
-            let mut apps = process.apps.iter().map(|it| storage_name(&it.namespace, &it.id));
-            if let Some(app) = apps.find(|it| counts(it)) {
-                let request = ForwardedRequest {
-                    app,
-                    method: "GET".to_owned(),
-                    uri: "/v1.0/healthz".to_owned(),
-                    ..ForwardedRequest::default()
-                };
-                answers.push(peers.forward(&process.instance.id, request));
-            }
+    let answers = FuturesUnordered::new();
+    for process in Registry::new(space).processes().await? {
+        let mut apps = process.apps.iter().map(|it| storage_name(&it.namespace, &it.id));
+        if let Some(app) = apps.find(|it| counts(it)) {
+            answers.push(is_running(node, peers, process.instance.id.clone(), app));
         }
-        while let Some(answer) = answers.next().await {
-            if answer.is_ok() {
+    }
+    let deadline = Deadline::after(&*node.world, patience);
+    Ok(within(&*node.world, deadline, answers.any(ready)).await.unwrap_or(false))
+}
+
+/// Asks `process` until it answers, or is gone for certain.
+async fn is_running(node: &Node, peers: &PeerProcesses, process: String, app: String) -> bool {
+    let request = ForwardedRequest {
+        app,
+        method: "GET".to_owned(),
+        uri: "/v1.0/healthz".to_owned(),
+        ..ForwardedRequest::default()
+    };
+    loop {
+        match peers.forward(&process, request.clone()).await {
+            Ok(_) => return true,
+            // An older release has refused the request.
+            Err(ForwardError::NotSent(error)) if error.kind() == ErrorKind::Unsupported => {
                 return true;
             }
+            Err(_) if peers.is_gone(&process).await => return false,
+            Err(_) => node.world.sleep(ASKING_PAUSE).await,
         }
-        false
-    };
-    within(&*node.world, Deadline::after(&*node.world, ANSWER_WITHIN), asking)
-        .await
-        .unwrap_or(false)
+    }
 }
 
 /// Makes [`keep_listed`] search again.

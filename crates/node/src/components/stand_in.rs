@@ -17,6 +17,7 @@ use crate::{
     settings::node::ComponentsMode,
 };
 use outrigger_command::failure::Failure;
+use outrigger_coordination::RegistryError;
 use outrigger_events::is_broker_used;
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{CommitError, Level, Space, StoreFault, Table, TransactError};
@@ -26,12 +27,14 @@ use outrigger_resources::{
 };
 use outrigger_server::factory::{Backend, EMBEDDED, unusable};
 use outrigger_state::{GetError, Store};
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 /// By a component's name and type: whether its external system serves it.
 const IS_EXTERNAL: Table<(String, String), bool> = Table::new(0x1500);
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a registered runtime must be silent before a move goes ahead without it.
+const GONE_AFTER: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Why it is not known whether the embedded store has data of a component.
@@ -132,7 +135,7 @@ impl Builder<'_> {
     }
 }
 
-async fn wait_for_store(node: &Node, component: &Component, error: RecordError) {
+async fn wait_for_store(node: &Node, component: &Component, error: impl Display) {
     let name = &component.head.name;
     tracing::warn!(target: NOTICE, "waiting for the store, which records where {name} has its data: {error}");
     node.world.sleep(RETRY_PAUSE).await;
@@ -172,7 +175,18 @@ async fn record_one(
             && asks_to_move(component)
             && matches!(outcome, Ok(Choice::Embedded))
         {
-            let is_alone = !any_runs_elsewhere(node, &|_| true).await;
+            let is_alone = match any_runs_elsewhere(node, &|_| true, GONE_AFTER).await {
+                Ok(has_others) => !has_others,
+                Err(
+                    error @ (RegistryError::TooMany | RegistryError::Store(StoreFault::Damaged(_))),
+                ) => {
+                    return Err(unusable(component, &error));
+                }
+                Err(error) => {
+                    wait_for_store(node, component, error).await;
+                    continue;
+                }
+            };
             // The record is read again in any case: the runtime that answers may just have made the move.
             outcome = Box::pin(choose_external(space, component, is_alone)).await;
         }

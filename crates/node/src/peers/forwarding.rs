@@ -36,7 +36,7 @@ pub(super) async fn send(
     let connecting = async { connect(&sockets.http_of(&process)?, PROTOCOL).await };
     let mut frames = framed(connecting.await.map_err(|error| match error.kind() {
         io::ErrorKind::Unsupported => {
-            ForwardError::NotSent(io::Error::other("it runs an older release"))
+            ForwardError::NotSent(io::Error::new(error.kind(), "it runs an older release"))
         }
         _ => ForwardError::NotSent(error),
     })?);
