@@ -8,6 +8,7 @@ mod sagas;
 mod spread;
 mod stand_ins;
 mod streams;
+mod subscribed;
 mod waiting;
 
 use anyhow::{Context, Result, ensure};
