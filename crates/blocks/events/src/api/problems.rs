@@ -20,6 +20,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A group lags when an event has waited for this long.
 pub(super) const LATE_AFTER: Duration = Duration::from_secs(60);
+/// Why stored events may be late. The store does not show which of these it is.
+const NOT_PASSED_ON: &str =
+    "its broker does not take them, the app does not run, or they wait for subscribers";
 /// How the name of a broker with copies of dead letters ends.
 pub(crate) const COPIES: &str = "/dead-letters";
 /// How many queues of an outbox are searched for their app.
@@ -261,7 +264,7 @@ impl Findings {
             );
             let reason = lag.failing.first().map(|(_, failed)| &*failed.reason);
             let problem = ListedProblem::new(Severity::Error, "outbox-lags", app, what)
-                .cause(reason.unwrap_or("its broker does not take them, or the app does not run"))
+                .cause(reason.unwrap_or(NOT_PASSED_ON))
                 .next("outrigger list")
                 .about("topic", topic);
             problems.push(lag.oldest.into_iter().fold(problem, ListedProblem::since));
@@ -270,7 +273,7 @@ impl Findings {
             let what =
                 format!("{component} has not been given {}", counted(lag.events, "delayed event"));
             let problem = ListedProblem::new(Severity::Error, "delayed-events-lag", app, what)
-                .cause("its broker does not take them, or the app does not run")
+                .cause(NOT_PASSED_ON)
                 .next("outrigger list");
             problems.push(lag.oldest.into_iter().fold(problem, ListedProblem::since));
         }
