@@ -92,6 +92,9 @@ func (s *server) register(rpc *grpc.Server) {
 	if offers[pubsub.PubSub](s) {
 		pb.RegisterPubSubServer(rpc, pubsubService{})
 	}
+	if offers[groupDeleter](s) {
+		rpc.RegisterService(&groupsService, nil)
+	}
 	if offers[bindings.InputBinding](s) {
 		pb.RegisterInputBindingServer(rpc, inputService{})
 	}

@@ -58,12 +58,17 @@ func (s mqttSettings) discarded() []string {
 	return slices.DeleteFunc(filters, func(filter string) bool { return filter == "" })
 }
 
-// forTopic returns the settings of a topic's own session. A topic may be too long for a client id, or have forbidden characters.
+// forTopic returns the settings of a topic's own session.
 func (s mqttSettings) forTopic(filter string) mqttSettings {
-	hash := sha256.Sum256([]byte(filter))
-	s.ConsumerID = fmt.Sprintf("%s-%x", s.ConsumerID, hash[:topicHashBytes])
+	s.ConsumerID += topicSuffix(filter)
 	s.DiscardTopics = ""
 	return s
+}
+
+// topicSuffix stands for a topic in a client id, for which the topic may be too long, or have forbidden characters.
+func topicSuffix(filter string) string {
+	hash := sha256.Sum256([]byte(filter))
+	return fmt.Sprintf("-%x", hash[:topicHashBytes])
 }
 
 type mqtt struct {
@@ -129,20 +134,6 @@ func (m *mqtt) configure(properties map[string]string) error {
 	return nil
 }
 
-// deleteDiscardedSessions connects with a clean session, which is how MQTT 3 deletes one.
-func (m *mqtt) deleteDiscardedSessions() {
-	for _, filter := range m.settings.discarded() {
-		settings := m.settings.forTopic(filter)
-		settings.CleanSession = true
-		session, err := connectSession(context.Background(), m.options, settings, m.log)
-		if err != nil {
-			m.log.Warnf("the broker keeps the session of the discarded topic %s: %v", filter, err)
-			continue
-		}
-		session.close()
-	}
-}
-
 func (m *mqtt) Close() error {
 	if m.shared != nil {
 		m.shared.close()
@@ -173,15 +164,15 @@ func (m *mqtt) Ping(context.Context) error {
 // Stall reports the messages without a subscription, if they may have stopped the shared session. They are not dropped
 // unasked, because a streaming subscription or a rollback may still want them.
 func (m *mqtt) Stall() string {
-	topics := m.shared.unclaimedTopics()
-	count := len(topics)
-	if count < inFlightLimit {
+	return m.stall(fmt.Sprintf("run `outrigger topic delete-group PUBSUB TOPIC %+q` for each topic or pattern that is no longer read. The setting discardTopics deletes a topic for all groups of the app", m.settings.ConsumerID))
+}
+
+func (m *mqtt) stall(remedy string) string {
+	blocking := m.shared.blockingTopics()
+	if blocking == "" {
 		return ""
 	}
-	slices.Sort(topics)
-	topics = slices.Compact(topics)
-	return fmt.Sprintf("%d events of %+.200q have no subscription, and the broker holds back the session's other events once too many are unacknowledged: subscribe again, or add those topics to the setting discardTopics and restart",
-		count, topics[:min(len(topics), namedTopicsMax)])
+	return blocking + " have no subscription, and the broker holds back the session's other events once too many are unacknowledged: subscribe again, or " + remedy
 }
 
 func (m *mqtt) Publish(ctx context.Context, request *pubsub.PublishRequest) error {

@@ -38,7 +38,7 @@ const (
 	attemptsUntilWarning = 120
 )
 
-var errNoSubscription = errors.New("the app does not subscribe to it; if it never will, add the topic to the setting discardTopics")
+var errNoSubscription = errors.New("the app does not subscribe to it; if it never will, delete its events as the manual says under \"MQTT sessions\"")
 
 type mqttSubscription struct {
 	ctx    context.Context
@@ -54,10 +54,13 @@ type mqttSession struct {
 	// Its keys are the messages that wait for a subscription, as *pubsub.NewMessage.
 	unclaimed      sync.Map
 	hasReconnected atomic.Bool
+	discardCount   atomic.Uint64
+	inFlightCount  atomic.Int64
 
 	mutex         sync.Mutex
 	subscriptions map[string]mqttSubscription // By topic filter.
 	firstRouted   map[string]time.Time        // By topic filter, also for subscriptions that have ended.
+	deleted       []string                    // The topic filters for which an operator has deleted the group.
 	// Ends with the current connection. Its messages cannot be acknowledged later, and the broker sends them again.
 	connection   context.Context
 	disconnected context.CancelFunc
@@ -139,6 +142,14 @@ func (s *mqttSession) route(filter string, subscription mqttSubscription) {
 	}
 }
 
+// markDeleted makes the messages of filter unwanted, until a subscription matches them.
+func (s *mqttSession) markDeleted(filter string) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	delete(s.firstRouted, filter)
+	s.deleted = append(s.deleted, filter)
+}
+
 // mayDiscard reports whether a message of topic, which no subscription takes at present, is unwanted. A discarded pattern may
 // cover topics that the app reads, so it applies only after the app has subscribed.
 func (s *mqttSession) mayDiscard(topic string, now time.Time) bool {
@@ -148,12 +159,14 @@ func (s *mqttSession) mayDiscard(topic string, now time.Time) bool {
 	matches := func(filter string) bool { return matchesTopic(filter, topic) }
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
+	hasSubscribed := len(s.firstRouted) > 0
 	for filter, since := range s.firstRouted {
-		if matches(filter) || now.Sub(since) < subscribingTime {
+		if matches(filter) {
 			return false
 		}
+		hasSubscribed = hasSubscribed && now.Sub(since) >= subscribingTime
 	}
-	return len(s.firstRouted) > 0 && slices.ContainsFunc(s.settings.discarded(), matches)
+	return slices.ContainsFunc(s.deleted, matches) || hasSubscribed && slices.ContainsFunc(s.settings.discarded(), matches)
 }
 
 func (s *mqttSession) subscribe(ctx context.Context, filter string) error {
@@ -203,6 +216,8 @@ func (s *mqttSession) receive(_ paho.Client, received paho.Message) {
 		Data:     received.Payload(),
 		Metadata: map[string]string{"retained": strconv.FormatBool(received.Retained())},
 	}
+	s.inFlightCount.Add(1)
+	defer s.inFlightCount.Add(-1)
 	defer s.unclaimed.Delete(message)
 	served := map[string]bool{}
 	for attempt := 1; connection.Err() == nil; attempt++ {
@@ -235,19 +250,29 @@ func (s *mqttSession) deliver(ctx context.Context, message *pubsub.NewMessage, s
 		}
 	}
 	isOwed := len(served) == 0 || slices.Contains(slices.Collect(maps.Values(served)), false)
-	if isOwed && !s.mayDiscard(message.Topic, time.Now()) {
+	if !isOwed {
+		return nil
+	}
+	if !s.mayDiscard(message.Topic, time.Now()) {
 		return errNoSubscription
 	}
+	s.discardCount.Add(1)
 	return nil
 }
 
-// unclaimedTopics returns the topic of each message that waits for a subscription.
-func (s *mqttSession) unclaimedTopics() []string {
+// blockingTopics describes the messages that wait for a subscription, if they are enough to stop the session.
+func (s *mqttSession) blockingTopics() string {
 	var topics []string
 	for message := range s.unclaimed.Range {
 		topics = append(topics, message.(*pubsub.NewMessage).Topic)
 	}
-	return topics
+	count := len(topics)
+	if count < inFlightLimit {
+		return ""
+	}
+	slices.Sort(topics)
+	topics = slices.Compact(topics)
+	return fmt.Sprintf("%d events of %+.200q", count, topics[:min(len(topics), namedTopicsMax)])
 }
 
 func matchesTopic(filter, topic string) bool {

@@ -42,3 +42,27 @@ func TestADiscardedPatternSparesTheTopicsThatTheAppReads(t *testing.T) {
 		}
 	}
 }
+
+func TestADeletedTopicIsDiscardedUntilItIsReadAgain(t *testing.T) {
+	session := mqttSession{subscriptions: map[string]mqttSubscription{}, firstRouted: map[string]time.Time{}}
+	session.route("a/#", mqttSubscription{})
+	session.route("a/read", mqttSubscription{})
+	session.markDeleted("a/#")
+	for topic, want := range map[string]bool{"a/read": false, "a/old": true, "b": false} {
+		if session.mayDiscard(topic, time.Now()) != want {
+			t.Errorf("%s: want %v", topic, want)
+		}
+	}
+	session.route("a/#", mqttSubscription{})
+	if session.mayDiscard("a/old", time.Now()) {
+		t.Error("discarded after a new subscription")
+	}
+}
+
+func TestWildcardsAreWholeLevels(t *testing.T) {
+	for filter, want := range map[string]bool{"a": true, "+/b/#": true, "": false, "a+": false, "#/b": false} {
+		if isFilter(filter) != want {
+			t.Errorf("%q: want %v", filter, want)
+		}
+	}
+}

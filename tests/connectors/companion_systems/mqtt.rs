@@ -13,6 +13,16 @@ const SESSION_PER_TOPIC: (&str, &str) = ("sessionPerTopic", "true");
 
 /// An app that has subscribed to `topics`, and fails the events of `failing`.
 fn start(server: &System, topics: &[&str], entries: &[(&str, &str)]) -> Result<(App, Node)> {
+    start_with_triggers(server, topics, entries, &[])
+}
+
+/// The same, with the saga `ship` if there are `triggers`. It calls `/on/ship`.
+fn start_with_triggers(
+    server: &System,
+    topics: &[&str],
+    entries: &[(&str, &str)],
+    triggers: &[&str],
+) -> Result<(App, Node)> {
     let list = subscriptions("pubsub", topics);
     let app = App::start(move |incoming| match incoming.path.as_str() {
         "/dapr/subscribe" => Reply::json(&list),
@@ -20,12 +30,29 @@ fn start(server: &System, topics: &[&str], entries: &[(&str, &str)]) -> Result<(
         path if path.starts_with("/on/") => Reply::verdict("SUCCESS"),
         _ => Reply::status(404),
     })?;
-    let file = server.component("pubsub", "pubsub.mqtt3", entries);
-    let node = sidecar(&[file])?.app_port(app.port).ready()?;
+    let mut files = vec![server.component("pubsub", "pubsub.mqtt3", entries)];
+    files.extend((!triggers.is_empty()).then(|| saga(triggers)));
+    let node = sidecar(&files)?.app_port(app.port).ready()?;
     eventually("the subscriptions", || {
         (node.log().matches(r#""msg":"subscribed""#).count() >= topics.len()).then_some(())
     });
     Ok((app, node))
+}
+
+fn saga(topics: &[&str]) -> String {
+    let triggers =
+        Vec::from_iter(topics.iter().map(|topic| json!({"pubsub": "pubsub", "topic": topic})));
+    let saga = json!({
+        "apiVersion": "outrigger.dev/v1", "kind": "Saga", "metadata": {"name": "ship"}, "scopes": ["shop"],
+        "spec": {"triggers": triggers, "steps": [{"name": "ship", "call": {"app": "shop", "path": "/on/ship"}}]},
+    });
+    saga.to_string()
+}
+
+/// Returns the status.
+fn delete_group(node: &Node, topic: &str, group: &str) -> Result<u16> {
+    let path = format!("/v1.0-alpha1/topics/pubsub/{topic}/groups/{group}");
+    Ok(node.send("DELETE", &path, &[], b"")?.status)
 }
 
 fn publish(node: &Node, topic: &str, count: usize) -> Result<()> {
@@ -100,5 +127,67 @@ fn a_reload_keeps_the_session_and_can_end_the_wait_for_subscribers() -> Result<(
     node.home
         .write("resources/components.yaml", &server.component("pubsub", "pubsub.mqtt3", &[]))?;
     drop(app.wait_for("/on/orders", 2));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs the companion"]
+fn deleting_the_group_of_a_removed_trigger_frees_the_others_and_spares_the_app() -> Result<()> {
+    let server = System::mosquitto()?;
+    start_with_triggers(&server, &[], &[], &["old", "new"])?.1.stop()?;
+    let (app, node) = start_with_triggers(&server, &["old"], &[], &["new"])?;
+    publish(&node, "old", MORE_THAN_IN_FLIGHT)?;
+    publish(&node, "new", 1)?;
+    assert_eq!(delete_group(&node, "old", "shop")?, 409);
+    assert_eq!(delete_group(&node, "new", "shop--ship")?, 409);
+    assert_eq!(delete_group(&node, "old", "billing")?, 400);
+    assert_eq!(delete_group(&node, "%23", "shop--ship")?, 409);
+    assert!(app.bodies("/on/ship").is_empty());
+    assert_eq!(delete_group(&node, "old", "shop--ship")?, 204);
+    drop(app.wait_for("/on/ship", 1));
+    publish(&node, "old", 1)?;
+    drop(app.wait_for("/on/old", MORE_THAN_IN_FLIGHT + 1));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs the companion"]
+fn a_removed_saga_whose_groups_were_deleted_returns_without_old_events() -> Result<()> {
+    const TOPICS: [&str; 2] = ["one", "two"];
+    // In a shared session, the events of the second topic stand in the way of the first deletion.
+    for (entries, first_status) in [(&[][..], 500), (&[SESSION_PER_TOPIC], 204)] {
+        let server = System::mosquitto()?;
+        start_with_triggers(&server, &[], entries, &TOPICS)?.1.stop()?;
+        let (_app, mut node) = start(&server, &[], entries)?;
+        TOPICS.repeat(MORE_THAN_IN_FLIGHT).iter().try_for_each(|it| publish(&node, it, 1))?;
+        assert_eq!(delete_group(&node, "one", "shop--ship")?, first_status);
+        assert_eq!(delete_group(&node, "two", "shop--ship")?, 204);
+        TOPICS.iter().try_for_each(|it| publish(&node, it, 1))?;
+        node.stop()?;
+        let (app, mut node) = start_with_triggers(&server, &[], entries, &TOPICS)?;
+        for topic in TOPICS {
+            post(&node, &format!("/v1.0/publish/pubsub/{topic}"), &json!("new"))?;
+        }
+        drop(app.wait_for("/on/ship", TOPICS.len()));
+        node.stop()?;
+        assert_eq!(app.bodies("/on/ship"), ["new", "new"]);
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs the companion"]
+fn a_deletion_waits_for_the_app_and_reports_what_it_cannot_reach() -> Result<()> {
+    let server = System::mosquitto()?;
+    start(&server, &["failing", "old"], &[])?.1.stop()?;
+    let starting = App::start(|_| Reply::status(503))?;
+    let file = server.component("pubsub", "pubsub.mqtt3", &[]);
+    let mut node = sidecar(&[file])?.app_port(starting.port).ready()?;
+    assert_eq!(delete_group(&node, "failing", "shop")?, 409);
+    publish(&node, "failing", MORE_THAN_IN_FLIGHT)?;
+    publish(&node, "old", 1)?;
+    node.stop()?;
+    let (_app, node) = start(&server, &["failing"], &[])?;
+    assert_eq!(delete_group(&node, "old", "shop")?, 500);
     Ok(())
 }

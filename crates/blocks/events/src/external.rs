@@ -13,12 +13,14 @@ mod any;
 mod dead_letters;
 mod deduplication;
 mod driver;
+mod groups;
 pub(crate) mod held;
 mod messages;
 pub(crate) mod prefixed;
 
 pub use any::{AnyBroker, External, ForgetError};
 pub(crate) use dead_letters::Copies;
+pub use groups::DeleteGroupError;
 
 use crate::{NewMessage, PublishError, SubscribeError, SubscribeOptions, dead_letter::Cause};
 use bytes::Bytes;
@@ -166,6 +168,25 @@ pub trait ExternalBroker: Send + Sync + 'static {
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
         let _ = (topic, group);
         Box::pin(async { Ok(()) })
+    }
+
+    /// Whether it has [`delete_group`](Self::delete_group). That is safe only if no other process can read as one of its groups.
+    fn deletes_groups(&self) -> bool {
+        false
+    }
+
+    /// Like [`forget`](Self::forget), but for a group that an operator names. A pattern of topics needs `is_forced`.
+    ///
+    /// # Errors
+    /// See [`DeleteGroupError`].
+    fn delete_group<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+        is_forced: bool,
+    ) -> BoxFuture<'a, Result<(), DeleteGroupError>> {
+        let _ = (topic, group, is_forced);
+        Box::pin(async { Err(DeleteGroupError::Unsupported) })
     }
 }
 

@@ -139,7 +139,8 @@ pub use dead_letters::{
 };
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
 pub use external::{
-    AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received, Redelivery, Streak,
+    AnyBroker, DeleteGroupError, External, ExternalBroker, ForgetError, Reader, Receipt, Received,
+    Redelivery, Streak,
 };
 pub use history::StoredMessage;
 pub use identity::EventIdentity;

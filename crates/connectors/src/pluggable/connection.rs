@@ -100,6 +100,8 @@ pub struct Link {
     abilities: OnceLock<Abilities>,
     /// The instances of the same broker for other consumer groups.
     groups: std::sync::Mutex<BTreeMap<String, Weak<Self>>>,
+    /// Those of them that stay open without a reader.
+    kept_open: std::sync::Mutex<BTreeMap<String, Arc<Self>>>,
     /// Earlier links with its session. It does not connect while one of them is in use.
     rivals: Vec<Weak<Self>>,
 }
@@ -133,6 +135,7 @@ impl Link {
             state: Mutex::default(),
             abilities: OnceLock::new(),
             groups: std::sync::Mutex::default(),
+            kept_open: std::sync::Mutex::default(),
             rivals: Vec::new(),
         }
     }
@@ -235,6 +238,26 @@ impl Link {
         let link = Arc::new(Self::new(target, self.init_timeout, &self.world));
         groups.insert(group.to_owned(), Arc::downgrade(&link));
         link
+    }
+
+    /// Keeps the link [of another group](Self::for_group) open until it is [released](Self::release).
+    pub(super) fn keep_open(self: &Arc<Self>, group: &str) {
+        let link = self.for_group(group);
+        if !Arc::ptr_eq(self, &link) {
+            self.kept_open
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(group.to_owned(), link);
+        }
+    }
+
+    pub(super) fn release(&self, group: &str) {
+        self.kept_open.lock().unwrap_or_else(PoisonError::into_inner).remove(group);
+    }
+
+    /// Its client id, if the broker has sessions that admit one connection at a time.
+    pub(super) fn client_id(&self) -> Option<&str> {
+        self.target.session().map(|(_, (_, id))| id)
     }
 
     fn services(&self) -> &[&'static str] {

@@ -10,6 +10,7 @@ pub(crate) mod bindings;
 mod channel;
 pub mod companion;
 mod connection;
+mod groups;
 mod intern;
 pub(crate) mod pubsub;
 pub(crate) mod secrets;

@@ -4,6 +4,7 @@ use super::{
     channel::{CallFailure, Channel, MESSAGE_BYTES_MAX},
     companion,
     connection::Link,
+    groups,
 };
 use futures_util::{
     FutureExt, StreamExt,
@@ -11,7 +12,8 @@ use futures_util::{
     stream,
 };
 use outrigger_events::{
-    ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
+    DeleteGroupError, ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received,
+    SubscribeError,
     dead_letter::{Cause, REDRIVE_GROUP},
 };
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -188,6 +190,19 @@ impl ExternalBroker for PluggableBroker {
 
     fn group<'a>(&'a self, group: &'a str) -> &'a str {
         self.link.only_group().unwrap_or(group)
+    }
+
+    fn deletes_groups(&self) -> bool {
+        self.link.client_id().is_some()
+    }
+
+    fn delete_group<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+        is_forced: bool,
+    ) -> BoxFuture<'a, Result<(), DeleteGroupError>> {
+        Box::pin(groups::delete(&self.link, topic, group, is_forced))
     }
 
     fn read<'a>(

@@ -30,7 +30,7 @@ outrigger_server::catalogue! {
     TOPIC = "ERR_TOPIC", "", 500, Internal, "";
     TOPIC_NOT_FOUND = "ERR_TOPIC_NOT_FOUND", "", 404, NotFound,
         "See with outrigger topic list and show which topics and groups there are.";
-    GROUP_IN_USE = "ERR_CONSUMER_GROUP_IN_USE", "", 409, FailedPrecondition, "See with outrigger topic show who reads as the group.";
+    GROUP_IN_USE = "ERR_CONSUMER_GROUP_IN_USE", "", 409, FailedPrecondition, "On the embedded broker, outrigger topic show lists who reads as the group.";
     TOPIC_NOT_SUPPORTED = "ERR_TOPIC_NOT_SUPPORTED", "", 501, Unimplemented,
         "Use the tools of that system, or a component of type pubsub.outrigger.";
     DEAD_LETTER_NOT_FOUND = "ERR_DEAD_LETTER_NOT_FOUND", "", 404, NotFound,

@@ -10,8 +10,8 @@ use super::{
     readers::Readers,
 };
 use crate::{
-    AnyBroker, Broker, GroupError, Place, StoreError, TAIL_GROUP, api::codes, survey,
-    tables::Attempts,
+    AnyBroker, Broker, DeleteGroupError, GroupError, Place, StoreError, TAIL_GROUP, api::codes,
+    survey, tables::Attempts,
 };
 use outrigger_kernel::World;
 use outrigger_keyspace::{Level, StoreFault};
@@ -258,8 +258,44 @@ async fn delete_group(
     request: Request<'_, DeleteConsumerGroup>,
 ) -> Result<Empty, Fault> {
     let [pubsub, topic, group] = request.path()?;
-    let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
-    let (broker, readers) = (&embedded.broker, Readers::of(x.host));
+    let is_forced = request.query().force.get() == Some("true");
+    match &find(x.host, &pubsub)?.broker {
+        // Only the app's own groups can be named, and its scopes may no longer allow the topic.
+        AnyBroker::External(external) if external.broker.deletes_groups() => {
+            if x.host.settings.app.port.is_some() && !external.gate.app_subscribed.is_cancelled() {
+                let why = "the app has not subscribed yet, and may still want these events; try again once it has, or use a runtime without --app-port";
+                return Err(Fault::new(&codes::GROUP_IN_USE, why));
+            }
+            external.delete_group(&topic, &group, is_forced).await.map_err(not_deleted)?;
+        }
+        _ => {
+            let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+            delete_embedded_group(x.host, &embedded.broker, &topic, &group, is_forced).await?;
+        }
+    }
+    tracing::info!(%pubsub, %topic, %group, "a group was deleted by an operator");
+    Ok(Empty)
+}
+
+fn not_deleted(error: DeleteGroupError) -> Fault {
+    match error {
+        DeleteGroupError::Unsupported => Fault::new(&codes::TOPIC_NOT_SUPPORTED, error.to_string()),
+        DeleteGroupError::InUse | DeleteGroupError::UnforcedPattern => {
+            Fault::new(&codes::GROUP_IN_USE, error.to_string())
+        }
+        DeleteGroupError::Invalid(why) => malformed(&why),
+        DeleteGroupError::Failed(why) => Fault::new(&codes::TOPIC, why),
+    }
+}
+
+async fn delete_embedded_group(
+    host: &Arc<Host>,
+    broker: &Broker,
+    topic: &str,
+    group: &str,
+    is_forced: bool,
+) -> Result<(), Fault> {
+    let readers = Readers::of(host);
     let reading = async {
         let snapshot = broker.shared.space.snapshot(Level::Linearizable).await?;
         survey::groups(&*snapshot, Some(broker.name())).await
@@ -280,9 +316,9 @@ async fn delete_group(
     let is_only_here = |it: &Attempts| {
         if it.is_spilled() { is_last } else { it.failed == 0 && it.first_failed_ms > 0 }
     };
-    if request.query().force.get() != Some("true")
+    if !is_forced
         && broker
-            .first_parked(&topic, &group, is_only_here)
+            .first_parked(topic, group, is_only_here)
             .await
             .map_err(|error| unreadable(&error))?
             .is_some()
@@ -292,9 +328,7 @@ async fn delete_group(
         );
         return Err(Fault::new(&codes::GROUP_IN_USE, why));
     }
-    broker.forget(&topic, &group).await.map_err(|error| unreadable(&error))?;
-    tracing::info!(%pubsub, %topic, %group, "a group was deleted by an operator");
-    Ok(Empty)
+    broker.forget(topic, group).await.map_err(|error| unreadable(&error))
 }
 
 fn parse_group(body: &[u8]) -> Result<PauseBody, Fault> {

@@ -70,6 +70,8 @@ pub enum AdminCommand {
     /// Delete a group that no app reads as any more, with its backlog unless it is the topic's last group.
     ///
     /// A topic without a group keeps its events for seven days. To free their space now, run `topic replay --end` first.
+    ///
+    /// Of the external brokers, this works only on MQTT, where it always deletes the backlog.
     #[command(mut_arg("force", |force| force.hide(false)))]
     DeleteGroup(ConsumerGroupArgs),
 }
@@ -83,7 +85,7 @@ pub struct ConsumerGroupArgs {
     topic: String,
     /// The group.
     group: String,
-    /// Also if it has redriven events, or the long backlog of a key.
+    /// Also if it has redriven events or the long backlog of a key, or the topic is an MQTT pattern.
     #[arg(long, hide = true)]
     force: bool,
     #[command(flatten)]

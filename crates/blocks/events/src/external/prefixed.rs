@@ -1,6 +1,6 @@
 //! An external broker whose topics have a namespace in front of their names, if its [`Scoping`] says so.
 
-use super::{ExternalBroker, Reader};
+use super::{DeleteGroupError, ExternalBroker, Reader};
 use crate::{NewMessage, PublishError, SubscribeError, SubscribeOptions, dead_letter::Cause};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_server::scoping::{Scoping, Undecided};
@@ -80,6 +80,22 @@ impl ExternalBroker for PrefixedTopics {
         Box::pin(async move {
             let name = self.name(topic).map_err(|why| why.to_string())?;
             self.broker.forget(&name, group).await
+        })
+    }
+
+    fn deletes_groups(&self) -> bool {
+        self.broker.deletes_groups()
+    }
+
+    fn delete_group<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+        is_forced: bool,
+    ) -> BoxFuture<'a, Result<(), DeleteGroupError>> {
+        Box::pin(async move {
+            let name = self.name(topic).map_err(|why| DeleteGroupError::Failed(why.to_string()))?;
+            self.broker.delete_group(&name, group, is_forced).await
         })
     }
 

@@ -140,7 +140,7 @@ pub struct ConsumerGroupPause {
 outrigger_server::parameters! {
     /// How a group is deleted.
     DeleteGroupQuery {
-        /// With `true`, also if it has redriven events, or the long backlog of a key.
+        /// With `true`, also if it has redriven events or the long backlog of a key, or the topic is an MQTT pattern.
         force: Parameter<bool> = "force",
     }
 }

@@ -1,0 +1,63 @@
+//! Deletes a consumer group through the companion's service `Groups`.
+
+use super::{
+    channel::{CallFailure, Channel},
+    companion::PROGRAM,
+    connection::Link,
+};
+use outrigger_events::DeleteGroupError;
+use outrigger_kernel::Deadline;
+use outrigger_proto::components::v1::Topic;
+use std::{sync::Arc, time::Duration};
+use tonic::Code;
+
+/// How long the request waits for the group's events to be discarded.
+const DELETED_WITHIN: Duration = Duration::from_secs(20);
+const WILDCARDS: [char; 2] = ['#', '+'];
+
+/// `link` is the component's own.
+pub(super) async fn delete(
+    link: &Arc<Link>,
+    topic: &str,
+    group: &str,
+    is_forced: bool,
+) -> Result<(), DeleteGroupError> {
+    let own = link.client_id().ok_or(DeleteGroupError::Unsupported)?;
+    // Connecting with another app's client id would take its session.
+    if group != own && !group.starts_with(&format!("{own}--")) {
+        return Err(DeleteGroupError::Invalid(format!(
+            "the app's group is {own}, and those of its triggers begin with {own}--"
+        )));
+    }
+    if topic.contains(WILDCARDS) && !is_forced {
+        return Err(DeleteGroupError::UnforcedPattern);
+    }
+    let of_group = link.for_group(group);
+    let request = Topic { name: topic.to_owned(), ..Topic::default() };
+    let call = async |channel: Channel| channel.unary::<_, ()>("Groups", "Delete", request).await;
+    let result = of_group.call(Deadline::after(&**link.world(), DELETED_WITHIN), call).await;
+    let Err(failure) = result else {
+        link.release(group);
+        return Ok(());
+    };
+    // The instance remembers what is deleted, and goes on discarding it while it is open.
+    let unfinished = |why: String| {
+        link.keep_open(group);
+        DeleteGroupError::Failed(why)
+    };
+    Err(match &failure {
+        CallFailure::Refused(status) => match status.code() {
+            Code::Aborted => unfinished(failure.to_string()),
+            Code::InvalidArgument => DeleteGroupError::Invalid(failure.to_string()),
+            Code::FailedPrecondition => DeleteGroupError::InUse,
+            Code::Unimplemented => {
+                DeleteGroupError::Failed(format!("{PROGRAM} is older than the runtime; upgrade it"))
+            }
+            _ => DeleteGroupError::Failed(failure.to_string()),
+        },
+        CallFailure::NoResponse(_) => unfinished(format!(
+            "the deletion has not ended yet, so run the command again: {failure}"
+        )),
+        CallFailure::Unreachable(_) => DeleteGroupError::Failed(failure.to_string()),
+    })
+}
