@@ -62,3 +62,19 @@ async fn after_a_reload_it_opens_on_the_new_component_and_leaves_no_queue() -> R
     eventually("the end of the queue", || (!has_queue(QUEUE)).then_some(()));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a long form"]
+async fn it_opens_although_its_queue_vanishes_meanwhile() -> Result<()> {
+    const QUEUE: &str = "shop-vanishing";
+    let server = RabbitMq::shared()?;
+    let distant = proxy::start(&format!("127.0.0.1:{}", server.port), LATENCY, Duration::ZERO)?;
+    let node = Start::sidecar("shop").resource("bus.yaml", &bus(distant, "shop")).ready()?;
+    let mut opening = JoinSet::new();
+    opening.spawn(subscribe(node.ports.grpc, "vanishing"));
+    eventually("the queue", || has_queue(QUEUE).then_some(()));
+    server.ask("DELETE", &format!("queues/%2F/{QUEUE}"), &Value::Null)?;
+    let _events = opening.join_all().await.remove(0)?;
+    assert!(has_queue(QUEUE));
+    Ok(())
+}

@@ -9,7 +9,7 @@ use super::{
     reader::QueueReader,
     server::Server,
     temporary::TemporaryQueue,
-    topology::{DeadLetters, Exchange, Queue, Routing, short},
+    topology::{DeadLetters, Exchange, Queue, Routing, is_queue_missing, short},
 };
 use crate::{
     ConnectorContext,
@@ -216,9 +216,8 @@ impl RabbitBroker {
     }
 
     async fn open_reader(&self, topic: &str, group: &str) -> Result<QueueReader, Fault> {
-        let queue = self.queue(topic, group)?;
-        if !queue.auto_delete {
-            return self.declare_and_consume(topic, group, queue).await;
+        if !self.queue(topic, group)?.auto_delete {
+            return self.declare_and_consume(topic, group).await;
         }
         // The server deletes a temporary queue only after it has had a consumer. So this goes on if the caller gives up.
         let broker = self.clone();
@@ -226,23 +225,24 @@ impl RabbitBroker {
         let group = group.to_owned();
         let (sender, opened) = oneshot::channel();
         let opening = async move {
-            drop(sender.send(broker.declare_and_consume(&topic, &group, queue).await))
+            let mut result = broker.declare_and_consume(&topic, &group).await;
+            // The queue's last consumer has left in between, as that of an abandoned opening does.
+            if result.as_ref().is_err_and(is_queue_missing) && !sender.is_closed() {
+                result = broker.declare_and_consume(&topic, &group).await;
+            }
+            drop(sender.send(result));
         };
         drop(self.server().context.world.spawn("RabbitMQ subscription", Box::pin(opening)));
         opened.await.unwrap_or(Err(Fault::Cancelled))
     }
 
-    async fn declare_and_consume(
-        &self,
-        topic: &str,
-        group: &str,
-        mut queue: Queue,
-    ) -> Result<QueueReader, Fault> {
+    async fn declare_and_consume(&self, topic: &str, group: &str) -> Result<QueueReader, Fault> {
         let server = self.server();
         let options = &*self.options;
         let is_tail = group.starts_with(TAIL_GROUP);
         let exchange = self.exchange(topic)?;
         let keys = self.routing_keys(group)?;
+        let mut queue = self.queue(topic, group)?;
         let mut dead_letters = None;
         if options.has_dead_letters && !is_tail {
             dead_letters = Some(self.add_dead_letters(&mut queue).await?);
