@@ -164,15 +164,12 @@ func (m *mqtt) Ping(context.Context) error {
 // Stall reports the messages without a subscription, if they may have stopped the shared session. They are not dropped
 // unasked, because a streaming subscription or a rollback may still want them.
 func (m *mqtt) Stall() string {
-	return m.stall(fmt.Sprintf("run `outrigger topic delete-group PUBSUB TOPIC %+q` for each topic or pattern that is no longer read. The setting discardTopics deletes a topic for all groups of the app", m.settings.ConsumerID))
-}
-
-func (m *mqtt) stall(remedy string) string {
-	blocking := m.shared.blockingTopics()
+	blocking := m.shared.describeUnclaimed(inFlightLimit)
 	if blocking == "" {
 		return ""
 	}
-	return blocking + " have no subscription, and the broker holds back the session's other events once too many are unacknowledged: subscribe again, or " + remedy
+	return fmt.Sprintf("%s have no subscription in the group %+q, and the broker holds back the session's other events once too many are unacknowledged: subscribe again, or add those topics to the setting discardTopics and restart. For a removed trigger, run outrigger topic delete-group instead",
+		blocking, m.settings.ConsumerID)
 }
 
 func (m *mqtt) Publish(ctx context.Context, request *pubsub.PublishRequest) error {

@@ -53,7 +53,7 @@ func (b *mqttBinding) Read(ctx context.Context, handle bindings.Handler) error {
 
 func (b *mqttBinding) Stall() string {
 	if broker := b.broker.Load(); broker != nil {
-		return broker.stall("add those topics to the setting discardTopics and restart")
+		return broker.Stall()
 	}
 	return ""
 }

@@ -36,15 +36,25 @@ func (m *mqtt) DeleteGroup(ctx context.Context, filter string) error {
 			return err
 		}
 	}
+	if !m.shared.isKnown.Load() {
+		// Connecting has created it. This instance has had no subscription, so it was opened only for this call.
+		m.shared.close()
+		if err := m.connectClean(ctx, m.settings); err != nil {
+			return err
+		}
+		return protocol.Refuse(codes.NotFound, "the broker had no session %s", m.settings.ConsumerID)
+	}
 	if err := m.shared.drain(ctx, filter); err != nil {
 		return err
 	}
-	if others := m.shared.blockingTopics(); others != "" {
-		return protocol.Refuse(codes.Aborted, "the group gets no new events, but old ones may wait behind %s: delete the group for those topics too, or for the patterns that it had subscribed to", others)
+	const unfinished = "the group gets no new events, but old ones may wait behind"
+	if others := m.shared.describeUnclaimed(1); others != "" {
+		return protocol.Refuse(codes.Aborted, "%s %s: delete the group for their topics or patterns too", unfinished, others)
 	}
 	if m.shared.inFlightCount.Load() >= inFlightLimit {
-		return protocol.Refuse(codes.Aborted, "the group gets no new events, but old ones may wait behind events that the app has not handled yet: run the command again once it has")
+		return protocol.Refuse(codes.Aborted, "%s those of its other triggers: run the command again once they are handled", unfinished)
 	}
+	m.shared.endDeletions()
 	return nil
 }
 
@@ -56,7 +66,7 @@ func (m *mqtt) deleteDiscardedSessions() {
 	}
 }
 
-// deleteSession deletes a topic's own session by connecting with a clean one.
+// deleteSession deletes a topic's own session.
 func (m *mqtt) deleteSession(ctx context.Context, filter string) error {
 	m.mutex.Lock()
 	if open, ok := m.byTopic[filter]; ok {
@@ -64,7 +74,11 @@ func (m *mqtt) deleteSession(ctx context.Context, filter string) error {
 		delete(m.byTopic, filter)
 	}
 	m.mutex.Unlock()
-	settings := m.settings.forTopic(filter)
+	return m.connectClean(ctx, m.settings.forTopic(filter))
+}
+
+// connectClean connects with a clean session, which is how MQTT 3 deletes one.
+func (m *mqtt) connectClean(ctx context.Context, settings mqttSettings) error {
 	settings.CleanSession = true
 	session, err := connectSession(ctx, m.options, settings, m.log)
 	if err != nil {

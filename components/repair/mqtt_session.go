@@ -32,13 +32,15 @@ const (
 	brokerTimeout        = 20 * time.Second
 	disconnectMillis     = 100
 	subscriptionRejected = 0x80
+	// This version does not say whether a session was present.
+	mqtt31 = 3
 	// An app opens its subscriptions within this time of each other.
 	subscribingTime = 5 * time.Second
 	// After so many attempts, a waiting message is logged.
 	attemptsUntilWarning = 120
 )
 
-var errNoSubscription = errors.New("the app does not subscribe to it; if it never will, delete its events as the manual says under \"MQTT sessions\"")
+var errNoSubscription = errors.New("the app does not subscribe to it; if it never will, add the topic to the setting discardTopics")
 
 type mqttSubscription struct {
 	ctx    context.Context
@@ -54,13 +56,15 @@ type mqttSession struct {
 	// Its keys are the messages that wait for a subscription, as *pubsub.NewMessage.
 	unclaimed      sync.Map
 	hasReconnected atomic.Bool
-	discardCount   atomic.Uint64
-	inFlightCount  atomic.Int64
+	// The broker had the session before this connection, or it has had a subscription since.
+	isKnown       atomic.Bool
+	inFlightCount atomic.Int64
+	discardCount  atomic.Uint64
 
 	mutex         sync.Mutex
 	subscriptions map[string]mqttSubscription // By topic filter.
 	firstRouted   map[string]time.Time        // By topic filter, also for subscriptions that have ended.
-	deleted       []string                    // The topic filters for which an operator has deleted the group.
+	deleted       []string                    // The topic filters whose deletion is under way.
 	// Ends with the current connection. Its messages cannot be acknowledged later, and the broker sends them again.
 	connection   context.Context
 	disconnected context.CancelFunc
@@ -81,10 +85,13 @@ func connectSession(ctx context.Context, options paho.ClientOptions, settings mq
 		s.abandonMessages()
 	})
 	s.client = paho.NewClient(&options)
-	if err := await(ctx, s.client.Connect()); err != nil {
+	connecting := s.client.Connect()
+	if err := await(ctx, connecting); err != nil {
 		s.close()
 		return nil, fmt.Errorf("cannot connect with the client id %s: %w", settings.ConsumerID, err)
 	}
+	connected := s.client.OptionsReader()
+	s.isKnown.Store(connecting.(*paho.ConnectToken).SessionPresent() || connected.ProtocolVersion() == mqtt31)
 	return s, nil
 }
 
@@ -136,6 +143,7 @@ func (s *mqttSession) current() (context.Context, map[string]mqttSubscription) {
 func (s *mqttSession) route(filter string, subscription mqttSubscription) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
+	s.isKnown.Store(true)
 	s.subscriptions[filter] = subscription
 	if _, ok := s.firstRouted[filter]; !ok {
 		s.firstRouted[filter] = time.Now()
@@ -148,6 +156,12 @@ func (s *mqttSession) markDeleted(filter string) {
 	defer s.mutex.Unlock()
 	delete(s.firstRouted, filter)
 	s.deleted = append(s.deleted, filter)
+}
+
+func (s *mqttSession) endDeletions() {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.deleted = nil
 }
 
 // mayDiscard reports whether a message of topic, which no subscription takes at present, is unwanted. A discarded pattern may
@@ -260,14 +274,14 @@ func (s *mqttSession) deliver(ctx context.Context, message *pubsub.NewMessage, s
 	return nil
 }
 
-// blockingTopics describes the messages that wait for a subscription, if they are enough to stop the session.
-func (s *mqttSession) blockingTopics() string {
+// describeUnclaimed describes the messages that wait for a subscription, unless there are fewer than atLeast.
+func (s *mqttSession) describeUnclaimed(atLeast int) string {
 	var topics []string
 	for message := range s.unclaimed.Range {
 		topics = append(topics, message.(*pubsub.NewMessage).Topic)
 	}
 	count := len(topics)
-	if count < inFlightLimit {
+	if count < atLeast {
 		return ""
 	}
 	slices.Sort(topics)

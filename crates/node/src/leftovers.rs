@@ -115,6 +115,7 @@ pub(crate) async fn refuse_start(
 async fn runs_elsewhere(node: &Node, app: &str) -> bool {
     let is_app = |name: &str| name == app;
     let asking = any_runs_elsewhere(node, &is_app, ANSWER_WITHIN);
+    // This limit includes the reading of the registry.
     let answer = within(&*node.world, Deadline::after(&*node.world, ANSWER_WITHIN), asking).await;
     matches!(answer, Ok(Ok(true)))
 }

@@ -138,10 +138,14 @@ fn deleting_the_group_of_a_removed_trigger_frees_the_others_and_spares_the_app()
     let (app, node) = start_with_triggers(&server, &["old"], &[], &["new"])?;
     publish(&node, "old", MORE_THAN_IN_FLIGHT)?;
     publish(&node, "new", 1)?;
-    assert_eq!(delete_group(&node, "old", "shop")?, 409);
     assert_eq!(delete_group(&node, "new", "shop--ship")?, 409);
-    assert_eq!(delete_group(&node, "old", "billing")?, 400);
-    assert_eq!(delete_group(&node, "%23", "shop--ship")?, 409);
+    assert_eq!(delete_group(&node, "unread", "shop")?, 400);
+    // Asking for an unknown group leaves no session.
+    for (group, status) in
+        [("shop", 409), ("billing", 400), ("shop--typo", 404), ("shop--typo", 404)]
+    {
+        assert_eq!(delete_group(&node, "old", group)?, status, "{group}");
+    }
     assert!(app.bodies("/on/ship").is_empty());
     assert_eq!(delete_group(&node, "old", "shop--ship")?, 204);
     drop(app.wait_for("/on/ship", 1));
@@ -177,17 +181,15 @@ fn a_removed_saga_whose_groups_were_deleted_returns_without_old_events() -> Resu
 
 #[test]
 #[ignore = "needs the companion"]
-fn a_deletion_waits_for_the_app_and_reports_what_it_cannot_reach() -> Result<()> {
+fn the_group_of_a_trigger_that_cannot_subscribe_keeps_its_events() -> Result<()> {
     let server = System::mosquitto()?;
-    start(&server, &["failing", "old"], &[])?.1.stop()?;
-    let starting = App::start(|_| Reply::status(503))?;
-    let file = server.component("pubsub", "pubsub.mqtt3", &[]);
-    let mut node = sidecar(&[file])?.app_port(starting.port).ready()?;
-    assert_eq!(delete_group(&node, "failing", "shop")?, 409);
-    publish(&node, "failing", MORE_THAN_IN_FLIGHT)?;
-    publish(&node, "old", 1)?;
+    start_with_triggers(&server, &[], &[], &["orders"])?.1.stop()?;
+    let forbidden = [("subscriptionScopes", "shop=other")];
+    let (_app, mut node) = start_with_triggers(&server, &[], &forbidden, &["orders"])?;
+    publish(&node, "orders", 1)?;
+    assert_eq!(delete_group(&node, "orders", "shop--ship")?, 409);
     node.stop()?;
-    let (_app, node) = start(&server, &["failing"], &[])?;
-    assert_eq!(delete_group(&node, "old", "shop")?, 500);
+    let (app, _node) = start_with_triggers(&server, &[], &[], &["orders"])?;
+    drop(app.wait_for("/on/ship", 1));
     Ok(())
 }

@@ -175,7 +175,7 @@ pub trait ExternalBroker: Send + Sync + 'static {
         false
     }
 
-    /// Like [`forget`](Self::forget), but for a group that an operator names. A pattern of topics needs `is_forced`.
+    /// Like [`forget`](Self::forget), but for a group that an operator names.
     ///
     /// # Errors
     /// See [`DeleteGroupError`].
@@ -183,9 +183,8 @@ pub trait ExternalBroker: Send + Sync + 'static {
         &'a self,
         topic: &'a str,
         group: &'a str,
-        is_forced: bool,
     ) -> BoxFuture<'a, Result<(), DeleteGroupError>> {
-        let _ = (topic, group, is_forced);
+        let _ = (topic, group);
         Box::pin(async { Err(DeleteGroupError::Unsupported) })
     }
 }

@@ -243,12 +243,10 @@ impl Link {
     /// Keeps the link [of another group](Self::for_group) open until it is [released](Self::release).
     pub(super) fn keep_open(self: &Arc<Self>, group: &str) {
         let link = self.for_group(group);
-        if !Arc::ptr_eq(self, &link) {
-            self.kept_open
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(group.to_owned(), link);
-        }
+        self.kept_open
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(group.to_owned(), link);
     }
 
     pub(super) fn release(&self, group: &str) {

@@ -1,4 +1,4 @@
-//! Deletes a consumer group through the companion's service `Groups`.
+//! Deletes a trigger's consumer group through the companion's service `Groups`.
 
 use super::{
     channel::{CallFailure, Channel},
@@ -13,24 +13,19 @@ use tonic::Code;
 
 /// How long the request waits for the group's events to be discarded.
 const DELETED_WITHIN: Duration = Duration::from_secs(20);
-const WILDCARDS: [char; 2] = ['#', '+'];
 
 /// `link` is the component's own.
 pub(super) async fn delete(
     link: &Arc<Link>,
     topic: &str,
     group: &str,
-    is_forced: bool,
 ) -> Result<(), DeleteGroupError> {
     let own = link.client_id().ok_or(DeleteGroupError::Unsupported)?;
-    // Connecting with another app's client id would take its session.
-    if group != own && !group.starts_with(&format!("{own}--")) {
+    // Connecting with another app's client id would take its session. What the app itself wants is unknown while it is down.
+    if !group.starts_with(&format!("{own}--")) {
         return Err(DeleteGroupError::Invalid(format!(
-            "the app's group is {own}, and those of its triggers begin with {own}--"
+            "only the groups of triggers can be deleted, which begin with {own}--; for a subscription or a pull, add the topic to the setting discardTopics"
         )));
-    }
-    if topic.contains(WILDCARDS) && !is_forced {
-        return Err(DeleteGroupError::UnforcedPattern);
     }
     let of_group = link.for_group(group);
     let request = Topic { name: topic.to_owned(), ..Topic::default() };
@@ -49,6 +44,7 @@ pub(super) async fn delete(
         CallFailure::Refused(status) => match status.code() {
             Code::Aborted => unfinished(failure.to_string()),
             Code::InvalidArgument => DeleteGroupError::Invalid(failure.to_string()),
+            Code::NotFound => DeleteGroupError::NotFound,
             Code::FailedPrecondition => DeleteGroupError::InUse,
             Code::Unimplemented => {
                 DeleteGroupError::Failed(format!("{PROGRAM} is older than the runtime; upgrade it"))

@@ -200,9 +200,8 @@ impl ExternalBroker for PluggableBroker {
         &'a self,
         topic: &'a str,
         group: &'a str,
-        is_forced: bool,
     ) -> BoxFuture<'a, Result<(), DeleteGroupError>> {
-        Box::pin(groups::delete(&self.link, topic, group, is_forced))
+        Box::pin(groups::delete(&self.link, topic, group))
     }
 
     fn read<'a>(

@@ -29,7 +29,7 @@ outrigger_server::catalogue! {
         "Append to the topics that the component lists in its setting streams, and publish to the others.";
     TOPIC = "ERR_TOPIC", "", 500, Internal, "";
     TOPIC_NOT_FOUND = "ERR_TOPIC_NOT_FOUND", "", 404, NotFound,
-        "See with outrigger topic list and show which topics and groups there are.";
+        "On the embedded broker, outrigger topic list and show name the topics and groups.";
     GROUP_IN_USE = "ERR_CONSUMER_GROUP_IN_USE", "", 409, FailedPrecondition, "On the embedded broker, outrigger topic show lists who reads as the group.";
     TOPIC_NOT_SUPPORTED = "ERR_TOPIC_NOT_SUPPORTED", "", 501, Unimplemented,
         "Use the tools of that system, or a component of type pubsub.outrigger.";

@@ -15,6 +15,7 @@ use crate::{
 };
 use outrigger_kernel::World;
 use outrigger_keyspace::{Level, StoreFault};
+use outrigger_resources::saga::Trigger;
 use outrigger_server::{
     Host,
     clock::past,
@@ -26,7 +27,7 @@ use outrigger_server::{
     },
     routes,
 };
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 routes! {
     /// Lists the topics of an embedded broker.
@@ -258,18 +259,17 @@ async fn delete_group(
     request: Request<'_, DeleteConsumerGroup>,
 ) -> Result<Empty, Fault> {
     let [pubsub, topic, group] = request.path()?;
-    let is_forced = request.query().force.get() == Some("true");
-    match &find(x.host, &pubsub)?.broker {
-        // Only the app's own groups can be named, and its scopes may no longer allow the topic.
+    let component = find(x.host, &pubsub)?;
+    match &component.broker {
+        // Only the groups of the app's triggers can be named, and its scopes may no longer allow the topic.
         AnyBroker::External(external) if external.broker.deletes_groups() => {
-            if x.host.settings.app.port.is_some() && !external.gate.app_subscribed.is_cancelled() {
-                let why = "the app has not subscribed yet, and may still want these events; try again once it has, or use a runtime without --app-port";
-                return Err(Fault::new(&codes::GROUP_IN_USE, why));
-            }
-            external.delete_group(&topic, &group, is_forced).await.map_err(not_deleted)?;
+            let declared = declared_topics(x.host, &pubsub);
+            external.check_triggers(declared, &component.consumer_group).map_err(not_deleted)?;
+            external.delete_group(&topic, &group).await.map_err(not_deleted)?;
         }
         _ => {
             let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+            let is_forced = request.query().force.get() == Some("true");
             delete_embedded_group(x.host, &embedded.broker, &topic, &group, is_forced).await?;
         }
     }
@@ -277,12 +277,26 @@ async fn delete_group(
     Ok(Empty)
 }
 
+/// The topics of `pubsub` that the app's sagas and workflows read, once for each of their groups.
+fn declared_topics(host: &Host, pubsub: &str) -> Vec<String> {
+    let documents = &host.components.load().workflows;
+    let sagas = documents.iter().flat_map(|it| &it.saga);
+    let replies = BTreeSet::from_iter(sagas.flat_map(|it| it.reply_topics()));
+    let triggers =
+        documents.iter().flat_map(|it| &it.triggers).filter_map(|(_, trigger)| match trigger {
+            Trigger::Topic { topic, .. } => Some(topic),
+            _ => None,
+        });
+    triggers.chain(&replies).filter(|it| it.pubsub == pubsub).map(|it| it.topic.clone()).collect()
+}
+
 fn not_deleted(error: DeleteGroupError) -> Fault {
     match error {
         DeleteGroupError::Unsupported => Fault::new(&codes::TOPIC_NOT_SUPPORTED, error.to_string()),
-        DeleteGroupError::InUse | DeleteGroupError::UnforcedPattern => {
+        DeleteGroupError::InUse | DeleteGroupError::NotSubscribed(_) => {
             Fault::new(&codes::GROUP_IN_USE, error.to_string())
         }
+        DeleteGroupError::NotFound => Fault::new(&codes::TOPIC_NOT_FOUND, error.to_string()),
         DeleteGroupError::Invalid(why) => malformed(&why),
         DeleteGroupError::Failed(why) => Fault::new(&codes::TOPIC, why),
     }

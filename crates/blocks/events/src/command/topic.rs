@@ -71,7 +71,7 @@ pub enum AdminCommand {
     ///
     /// A topic without a group keeps its events for seven days. To free their space now, run `topic replay --end` first.
     ///
-    /// Of the external brokers, this works only on MQTT, where it always deletes the backlog.
+    /// Of the external brokers, this works only on MQTT, for the group of a removed trigger.
     #[command(mut_arg("force", |force| force.hide(false)))]
     DeleteGroup(ConsumerGroupArgs),
 }
@@ -85,7 +85,7 @@ pub struct ConsumerGroupArgs {
     topic: String,
     /// The group.
     group: String,
-    /// Also if it has redriven events or the long backlog of a key, or the topic is an MQTT pattern.
+    /// Also if it has redriven events, or the long backlog of a key.
     #[arg(long, hide = true)]
     force: bool,
     #[command(flatten)]

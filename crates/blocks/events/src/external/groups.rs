@@ -13,30 +13,50 @@ pub enum DeleteGroupError {
     /// The app cannot have a group or a topic of that name.
     #[error("{0}")]
     Invalid(String),
+    /// The broker does not know the group.
+    #[error("the broker has no such group; a renamed saga's group has the saga's first name")]
+    NotFound,
     /// The group has a consumer.
-    #[error("the group still reads the topic; remove its subscription or trigger first")]
+    #[error("the group still reads the topic")]
     InUse,
-    /// The events do not say which subscription they came through.
+    /// A trigger of this topic exists, but has no consumer at present.
     #[error(
-        "a pattern also deletes the events of the topics under it that are not read right now, such as those of a closed stream; use --force if the app needs none of them"
+        "a saga or workflow has not subscribed to {0} yet, and may want these events; try again once it has"
     )]
-    UnforcedPattern,
+    NotSubscribed(String),
     /// A part of the work may be done, and the request can be repeated.
     #[error("{0}")]
     Failed(String),
 }
 
 impl External {
+    /// Fails unless each entry of `declared` has its own consumer in a trigger's group. Only then is a group without one unwanted.
+    pub(crate) fn check_triggers(
+        &self,
+        declared: Vec<String>,
+        app_group: &str,
+    ) -> Result<(), DeleteGroupError> {
+        let prefix = format!("{app_group}--");
+        let mut read = self.held.select(|held| {
+            let options = &held.subscriber.options;
+            options.group.starts_with(&prefix).then(|| options.topic.clone())
+        });
+        for topic in declared {
+            let index = read.iter().position(|it| *it == topic);
+            read.swap_remove(index.ok_or(DeleteGroupError::NotSubscribed(topic))?);
+        }
+        Ok(())
+    }
+
     pub(crate) async fn delete_group(
         &self,
         topic: &str,
         group: &str,
-        is_forced: bool,
     ) -> Result<(), DeleteGroupError> {
         check_name("topic", topic)
             .and(check_name("group", group))
             .map_err(|why| DeleteGroupError::Invalid(why.to_string()))?;
-        // The connector does not know of a subscription that has left its group while the app is down.
+        // The connector does not know of a subscriber that is paused or reconnecting.
         let own = self.held.select(|held| {
             let options = &held.subscriber.options;
             (options.topic == topic && options.group == group).then_some(())
@@ -44,6 +64,6 @@ impl External {
         if !own.is_empty() {
             return Err(DeleteGroupError::InUse);
         }
-        self.broker.delete_group(topic, group, is_forced).await
+        self.broker.delete_group(topic, group).await
     }
 }

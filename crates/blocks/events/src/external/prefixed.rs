@@ -91,11 +91,10 @@ impl ExternalBroker for PrefixedTopics {
         &'a self,
         topic: &'a str,
         group: &'a str,
-        is_forced: bool,
     ) -> BoxFuture<'a, Result<(), DeleteGroupError>> {
         Box::pin(async move {
             let name = self.name(topic).map_err(|why| DeleteGroupError::Failed(why.to_string()))?;
-            self.broker.delete_group(&name, group, is_forced).await
+            self.broker.delete_group(&name, group).await
         })
     }
 

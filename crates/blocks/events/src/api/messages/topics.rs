@@ -140,7 +140,7 @@ pub struct ConsumerGroupPause {
 outrigger_server::parameters! {
     /// How a group is deleted.
     DeleteGroupQuery {
-        /// With `true`, also if it has redriven events or the long backlog of a key, or the topic is an MQTT pattern.
+        /// With `true`, also if it has redriven events, or the long backlog of a key.
         force: Parameter<bool> = "force",
     }
 }
