@@ -49,7 +49,7 @@ func (m *mqtt) DeleteGroup(ctx context.Context, filter string) error {
 	}
 	const unfinished = "the group gets no new events, but old ones may wait behind"
 	if others := m.shared.describeUnclaimed(1); others != "" {
-		return protocol.Refuse(codes.Aborted, "%s %s: delete the group for their topics or patterns too", unfinished, others)
+		return protocol.Refuse(codes.Aborted, "%s %s: delete the group for those too, with each topic as its trigger had it, such as a pattern, with $share/ or without a namespace", unfinished, others)
 	}
 	if m.shared.inFlightCount.Load() >= inFlightLimit {
 		return protocol.Refuse(codes.Aborted, "%s those of its other triggers: run the command again once they are handled", unfinished)
