@@ -22,6 +22,7 @@ mod kafka_start;
 mod kubernetes;
 mod kubernetes_chart;
 mod locks;
+mod lost_consumers;
 mod metadata;
 mod namespaces;
 mod nats;

@@ -241,6 +241,7 @@ fn failover() -> Result<Tally> {
         "outbox::",
         "subscriber_wait::",
         "interrupted_streams::",
+        "lost_consumers::",
     ]);
     tally::run(&mut command)
 }

@@ -24,7 +24,7 @@ use lapin::{
     message::Delivery,
     options::{
         BasicAckOptions, BasicCancelOptions, BasicConsumeOptions, BasicQosOptions,
-        BasicRejectOptions,
+        BasicRejectOptions, QueueDeclareOptions,
     },
     protocol::constants::REPLY_SUCCESS,
     types::{FieldTable, ShortString},
@@ -35,7 +35,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     time::Duration,
 };
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 /// How often a failure, or a message that has waited too long, is looked for.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 /// The time for another consumer to give back its message after it has passed on its role.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(1);
 const LINGER_MAX: Duration = Duration::from_secs(10);
-/// How often the queue is bound again.
+/// How often the queue is checked, and bound again.
 const REBIND_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEUE: BasicRejectOptions = BasicRejectOptions { requeue: true };
 
@@ -111,19 +111,9 @@ impl Intake {
             replace: Notify::new(),
             failure: OnceLock::new(),
         });
-        let consumer = intake.consume().await?;
-        if intake.terms.is_auto_deleted {
-            intake.held().wait_max = Some(server.consumer_timeout / TIMEOUT_DIVISOR);
-            for sibling in intake.siblings() {
-                if sibling.reader.is_closed() {
-                    sibling.close().await;
-                }
-            }
-            lock(&INTAKES).push(Arc::downgrade(&intake));
-        }
-        let world = &server.context.world;
-        drop(world.spawn("RabbitMQ routing", Box::pin(Arc::clone(&intake).keep_bound())));
-        drop(world.spawn("RabbitMQ intake", Box::pin(Arc::clone(&intake).run(consumer))));
+        let (sender, started) = oneshot::channel();
+        drop(intake.world().spawn("RabbitMQ intake", Box::pin(Arc::clone(&intake).run(sender))));
+        started.await.unwrap_or(Err(Fault::Cancelled))?;
         Ok(intake)
     }
 
@@ -139,7 +129,27 @@ impl Intake {
         lock(&self.held)
     }
 
-    async fn run(self: Arc<Self>, mut consumer: Consumer) {
+    /// Always ends by closing the channel. After a request to consume that was given up, lapin keeps the channel open, with a
+    /// consumer whose messages nobody reads.
+    async fn run(self: Arc<Self>, started: oneshot::Sender<Result<(), Fault>>) {
+        let mut consumer = match self.consume().await {
+            Ok(consumer) => consumer,
+            Err(fault) => {
+                drop(started.send(Err(fault)));
+                return self.close().await;
+            }
+        };
+        if self.terms.is_auto_deleted {
+            self.held().wait_max = Some(self.server().consumer_timeout / TIMEOUT_DIVISOR);
+            for sibling in self.siblings() {
+                if sibling.reader.is_closed() {
+                    sibling.close().await;
+                }
+            }
+            lock(&INTAKES).push(Arc::downgrade(&self));
+        }
+        drop(self.world().spawn("RabbitMQ queue check", Box::pin(Arc::clone(&self).watch_queue())));
+        drop(started.send(Ok(())));
         tokio::select! {
             () = self.reader.closed() => {
                 if self.terms.is_auto_deleted && self.siblings().iter().all(|it| it.reader.is_closed()) {
@@ -151,9 +161,8 @@ impl Intake {
         self.close().await;
     }
 
-    /// A deleted exchange takes its bindings with it, and the server tells no consumer.
-    async fn keep_bound(self: Arc<Self>) {
-        let Some(routing) = &self.terms.routing else { return };
+    /// Looks for the losses that the server tells no consumer of.
+    async fn watch_queue(self: Arc<Self>) {
         let server = &self.publisher.server;
         let mut has_failed = false;
         loop {
@@ -161,6 +170,12 @@ impl Intake {
             if self.reader.is_closed() {
                 return;
             }
+            if Box::pin(self.is_forgotten()).await.unwrap_or_else(|fault| is_queue_missing(&fault))
+            {
+                return self.close().await;
+            }
+            // A deleted exchange takes its bindings with it.
+            let Some(routing) = &self.terms.routing else { continue };
             let restored = Box::pin(routing.restore(server)).await;
             // The server cancels no consumer when it deletes a queue whose node counts as down.
             if restored.as_ref().is_err_and(is_queue_missing) {
@@ -173,6 +188,22 @@ impl Intake {
             }
             has_failed = restored.is_err();
         }
+    }
+
+    /// Whether messages wait in a queue without consumers. A consumer that joins a quorum queue during its deletion may not be
+    /// cancelled, and gets nothing from the next queue of that name.
+    async fn is_forgotten(&self) -> Result<bool, Fault> {
+        // A busy consumer is spared the request.
+        if !self.held().messages.is_empty() {
+            return Ok(false);
+        }
+        let channel = self.server().channel().await?;
+        let options = QueueDeclareOptions { passive: true, ..Default::default() };
+        let request =
+            channel.queue_declare(self.terms.queue.clone(), options, FieldTable::default());
+        let queue = self.server().request(request).await?;
+        // A queue without a leader reports 0 for both.
+        Ok(queue.consumer_count() == 0 && queue.message_count() > 0)
     }
 
     /// Returns all unacknowledged messages to the queue.
