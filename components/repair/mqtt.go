@@ -168,8 +168,8 @@ func (m *mqtt) Stall() string {
 	if blocking == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s have no subscription in the group %+q, and the broker holds back the session's other events once too many are unacknowledged: subscribe again, or add those topics to the setting discardTopics and restart. For a removed trigger, run outrigger topic delete-group instead, with the topic as the trigger had it",
-		blocking, m.settings.ConsumerID)
+	return fmt.Sprintf("%s have no subscription in the group %+q, and the broker holds back the session's other events once too many are unacknowledged. %s",
+		blocking, m.settings.ConsumerID, unreadAdvice)
 }
 
 func (m *mqtt) Publish(ctx context.Context, request *pubsub.PublishRequest) error {

@@ -54,7 +54,6 @@ func (m *mqtt) DeleteGroup(ctx context.Context, filter string) error {
 	if m.shared.inFlightCount.Load() >= inFlightLimit {
 		return protocol.Refuse(codes.Aborted, "%s those of its other triggers: run the command again once they are handled", unfinished)
 	}
-	m.shared.endDeletions()
 	return nil
 }
 

@@ -40,7 +40,10 @@ const (
 	attemptsUntilWarning = 120
 )
 
-var errNoSubscription = errors.New("the app does not subscribe to it; if it never will, add the topic to the setting discardTopics")
+const unreadAdvice = "For a removed trigger, run outrigger topic delete-group with the topic as the trigger had it. " +
+	"Otherwise subscribe again or, if no subscription and no trigger of the app reads the topic, add it to the setting discardTopics and restart"
+
+var errNoSubscription = errors.New("the app does not subscribe to it. " + unreadAdvice)
 
 type mqttSubscription struct {
 	ctx    context.Context
@@ -64,7 +67,7 @@ type mqttSession struct {
 	mutex         sync.Mutex
 	subscriptions map[string]mqttSubscription // By topic filter.
 	firstRouted   map[string]time.Time        // By topic filter, also for subscriptions that have ended.
-	deleted       []string                    // The topic filters whose deletion is under way.
+	deleted       []string                    // The topic filters for which an operator has deleted the group.
 	// Ends with the current connection. Its messages cannot be acknowledged later, and the broker sends them again.
 	connection   context.Context
 	disconnected context.CancelFunc
@@ -156,12 +159,6 @@ func (s *mqttSession) markDeleted(filter string) {
 	defer s.mutex.Unlock()
 	delete(s.firstRouted, filter)
 	s.deleted = append(s.deleted, filter)
-}
-
-func (s *mqttSession) endDeletions() {
-	s.mutex.Lock()
-	defer s.mutex.Unlock()
-	s.deleted = nil
 }
 
 // mayDiscard reports whether a message of topic, which no subscription takes at present, is unwanted. A discarded pattern may

@@ -44,7 +44,10 @@ pub(super) async fn delete(
         CallFailure::Refused(status) => match status.code() {
             Code::Aborted => unfinished(failure.to_string()),
             Code::InvalidArgument => DeleteGroupError::Invalid(failure.to_string()),
-            Code::NotFound => DeleteGroupError::NotFound,
+            Code::NotFound => {
+                link.release(group);
+                DeleteGroupError::NotFound
+            }
             Code::FailedPrecondition => DeleteGroupError::InUse,
             Code::Unimplemented => {
                 DeleteGroupError::Failed(format!("{PROGRAM} is older than the runtime; upgrade it"))

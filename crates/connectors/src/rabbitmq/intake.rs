@@ -47,7 +47,7 @@ const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(1);
 const LINGER_MAX: Duration = Duration::from_secs(10);
 /// How often the queue is checked, and bound again.
-const REBIND_INTERVAL: Duration = Duration::from_secs(5);
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEUE: BasicRejectOptions = BasicRejectOptions { requeue: true };
 
 /// The intakes of this process that may linger. A reloaded component shares nothing else with its predecessor.
@@ -166,7 +166,7 @@ impl Intake {
         let server = &self.publisher.server;
         let mut has_failed = false;
         loop {
-            server.context.world.sleep(REBIND_INTERVAL).await;
+            server.context.world.sleep(QUEUE_CHECK_INTERVAL).await;
             if self.reader.is_closed() {
                 return;
             }
@@ -191,7 +191,7 @@ impl Intake {
     }
 
     /// Whether messages wait in a queue without consumers. A consumer that joins a quorum queue during its deletion may not be
-    /// cancelled, and gets nothing from the next queue of that name.
+    /// cancelled, and gets nothing from the next queue of that name. That cannot be seen while another instance consumes.
     async fn is_forgotten(&self) -> Result<bool, Fault> {
         // A busy consumer is spared the request.
         if !self.held().messages.is_empty() {

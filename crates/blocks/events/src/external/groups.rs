@@ -1,6 +1,6 @@
 //! Deleting a consumer group at an operator's request, for a broker that has no tools of its own for that.
 
-use super::External;
+use super::{External, held::HeldState};
 use crate::publish::check_name;
 
 /// Why an operator's deletion of a group has not succeeded.
@@ -14,7 +14,9 @@ pub enum DeleteGroupError {
     #[error("{0}")]
     Invalid(String),
     /// The broker does not know the group.
-    #[error("the broker has no such group; a renamed saga's group has the saga's first name")]
+    #[error(
+        "the broker has no such group; a trigger's group ends with its saga's first name, and then with its own name if it has one"
+    )]
     NotFound,
     /// The group has a consumer.
     #[error("the group still reads the topic")]
@@ -39,7 +41,9 @@ impl External {
         let prefix = format!("{app_group}--");
         let mut read = self.held.select(|held| {
             let options = &held.subscriber.options;
-            options.group.starts_with(&prefix).then(|| options.topic.clone())
+            let is_reading =
+                matches!(&held.state, HeldState::Reading(reader) if reader.strong_count() > 0);
+            (is_reading && options.group.starts_with(&prefix)).then(|| options.topic.clone())
         });
         for topic in declared {
             let index = read.iter().position(|it| *it == topic);
