@@ -37,7 +37,8 @@ func (m *mqtt) DeleteGroup(ctx context.Context, filter string) error {
 		}
 	}
 	if !m.shared.isKnown.Load() {
-		// Connecting has created it. This instance has had no subscription, so it was opened only for this call.
+		// Our own connection has created the session, so it is deleted again.
+		// This instance has had no subscription, so it was opened only for this call.
 		m.shared.close()
 		if err := m.connectClean(ctx, m.settings); err != nil {
 			return err

@@ -32,7 +32,7 @@ const (
 	brokerTimeout        = 20 * time.Second
 	disconnectMillis     = 100
 	subscriptionRejected = 0x80
-	// This version does not say whether a session was present.
+	// MQTT 3.1 does not say whether a session was present.
 	mqtt31 = 3
 	// An app opens its subscriptions within this time of each other.
 	subscribingTime = 5 * time.Second
@@ -162,7 +162,8 @@ func (s *mqttSession) markDeleted(filter string) {
 }
 
 // mayDiscard reports whether a message of topic, which no subscription takes at present, is unwanted. A discarded pattern may
-// cover topics that the app reads, so it applies only after the app has subscribed.
+// cover topics that the app reads, so it applies only after the app has subscribed. A deleted filter applies at once, because
+// the runtime deletes a group only after all its triggers have subscribed.
 func (s *mqttSession) mayDiscard(topic string, now time.Time) bool {
 	if slices.Contains(s.settings.discarded(), topic) {
 		return true

@@ -14,7 +14,7 @@ use tonic::Code;
 /// How long the request waits for the group's events to be discarded.
 const DELETED_WITHIN: Duration = Duration::from_secs(20);
 
-/// `link` is the component's own.
+/// Deletes `group`'s subscription to `topic`, and its events. `link` is that of the app's own group.
 pub(super) async fn delete(
     link: &Arc<Link>,
     topic: &str,

@@ -102,7 +102,7 @@ type EndedByApp = OnceLock<Option<Status>>;
 
 /// The timeout for the app's initial request.
 const OPENING_MAX: Duration = Duration::from_secs(30);
-/// How often reloads may interrupt the opening of a stream.
+/// The number of attempts to open a stream, if reloads keep interrupting it.
 const OPENING_ATTEMPTS: u32 = 3;
 
 /// Opens a subscription; the response is the stream of its events.
