@@ -381,6 +381,8 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
                 topic.opened.send_replace(Some(Err(why)));
                 break;
             }
+            // The reload may have corrected an address that hangs.
+            Ok(()) = components.changed() => continue,
             subscribed = component.broker.subscribe(options, Arc::clone(&consumer)) => subscribed,
         };
         let handle = match subscribed {

@@ -8,6 +8,7 @@ mod gateway;
 mod grpc;
 mod http;
 mod http_server;
+mod opening;
 mod serving;
 mod streams;
 mod verdicts;
