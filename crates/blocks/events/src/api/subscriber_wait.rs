@@ -114,6 +114,10 @@ impl Wait {
             );
             let _listed = self.report(&cause);
             self.until_reachable_for(delay).await;
+            tracing::warn!(
+                pubsub = &*self.pubsub,
+                "the {delay:?} of {WAIT_FOR_SUBSCRIBERS} have passed; remove the setting, or the next start waits again"
+            );
         }
         self.gate.delay_over.cancel();
     }
