@@ -2,7 +2,7 @@
 
 pub(crate) mod renamed_sagas;
 
-use crate::{Node, blocks::BLOCKS, peers::PeerProcesses, resources::Loaded};
+use crate::{Node, blocks::BLOCKS, logging::NOTICE, peers::PeerProcesses, resources::Loaded};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::{Registry, RegistryError};
@@ -133,11 +133,26 @@ pub(crate) async fn any_runs_elsewhere(
     for process in Registry::new(space).processes().await? {
         let mut apps = process.apps.iter().map(|it| storage_name(&it.namespace, &it.id));
         if let Some(app) = apps.find(|it| counts(it)) {
-            answers.push(is_running(node, peers, process.instance.id.clone(), app));
+            answers.push(responds(node, peers, process.instance.id.clone(), app, patience));
         }
     }
+    Ok(answers.any(ready).await)
+}
+
+/// Whether `process` responds within `patience`. Silence is logged, since it does not prove that the process has ended.
+async fn responds(
+    node: &Node,
+    peers: &PeerProcesses,
+    process: String,
+    app: String,
+    patience: Duration,
+) -> bool {
     let deadline = Deadline::after(&*node.world, patience);
-    Ok(within(&*node.world, deadline, answers.any(ready)).await.unwrap_or(false))
+    let asking = is_running(node, peers, process, app.clone());
+    within(&*node.world, deadline, asking).await.unwrap_or_else(|_| {
+        tracing::warn!(target: NOTICE, "a runtime of {app} is registered, but has not responded for {patience:?} and counts as stopped; if it is only paused or cut off, stop it now");
+        false
+    })
 }
 
 /// Asks `process` until it answers, or is gone for certain.
