@@ -48,12 +48,20 @@ func (m *mqtt) DeleteGroup(ctx context.Context, filter string) error {
 	if err := m.shared.drain(ctx, filter); err != nil {
 		return err
 	}
-	const unfinished = "the group gets no new events, but old ones may wait behind"
-	if others := m.shared.describeUnclaimed(1); others != "" {
-		return protocol.Refuse(codes.Aborted, "%s %s: delete the group for those too, with each topic as its trigger had it, such as a pattern, with $share/ or without a namespace", unfinished, others)
+	return m.shared.checkUnblocked(filter)
+}
+
+// checkUnblocked fails if messages of filter may still wait behind those of other topics.
+func (s *mqttSession) checkUnblocked(filter string) error {
+	// One is enough, because a broker may be set to send one message at a time, and this one would never be acknowledged.
+	if others := s.describeUnclaimed(1); others != "" {
+		return protocol.Refuse(codes.Aborted, "the group gets no new events of %s, but old ones may be stuck behind %s, which nothing reads. "+
+			"If you want those events, add their trigger again and repeat the command. "+
+			"If not, delete the group for their topics too, each spelt as its trigger had it", filter, others)
 	}
-	if m.shared.inFlightCount.Load() >= inFlightLimit {
-		return protocol.Refuse(codes.Aborted, "%s those of its other triggers: run the command again once they are handled", unfinished)
+	if s.inFlightCount.Load() >= inFlightLimit {
+		return protocol.Refuse(codes.Aborted, "the group gets no new events of %s, but old ones may be stuck behind the events of its other triggers. "+
+			"Repeat the command once those are handled", filter)
 	}
 	return nil
 }

@@ -171,14 +171,17 @@ func (s *mqttSession) mayDiscard(topic string, now time.Time) bool {
 	matches := func(filter string) bool { return matchesTopic(filter, topic) }
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	hasSubscribed := len(s.firstRouted) > 0
+	hasSettled := len(s.firstRouted) > 0 // The app has subscribed, and has added no topic lately.
 	for filter, since := range s.firstRouted {
 		if matches(filter) {
 			return false
 		}
-		hasSubscribed = hasSubscribed && now.Sub(since) >= subscribingTime
+		hasSettled = hasSettled && now.Sub(since) >= subscribingTime
 	}
-	return slices.ContainsFunc(s.deleted, matches) || hasSubscribed && slices.ContainsFunc(s.settings.discarded(), matches)
+	if slices.ContainsFunc(s.deleted, matches) {
+		return true
+	}
+	return hasSettled && slices.ContainsFunc(s.settings.discarded(), matches)
 }
 
 func (s *mqttSession) subscribe(ctx context.Context, filter string) error {

@@ -140,6 +140,7 @@ fn deleting_the_group_of_a_removed_trigger_frees_the_others_and_spares_the_app()
     publish(&node, "new", 1)?;
     assert_eq!(delete_group(&node, "new", "shop--ship")?, 409);
     assert_eq!(delete_group(&node, "unread", "shop")?, 400);
+    assert_eq!(delete_group(&node, "unread", "shop--saga-replies")?, 400);
     // Asking for an unknown group leaves no session.
     for (group, status) in
         [("shop", 409), ("billing", 400), ("shop--typo", 404), ("shop--typo", 404)]
@@ -159,7 +160,7 @@ fn deleting_the_group_of_a_removed_trigger_frees_the_others_and_spares_the_app()
 fn a_removed_saga_whose_groups_were_deleted_returns_without_old_events() -> Result<()> {
     const TOPICS: [&str; 2] = ["one", "two"];
     // In a shared session, the events of the second topic stand in the way of the first deletion.
-    for (entries, first_status) in [(&[][..], 500), (&[SESSION_PER_TOPIC], 204)] {
+    for (entries, first_status) in [(&[][..], 409), (&[SESSION_PER_TOPIC], 204)] {
         let server = System::mosquitto()?;
         start_with_triggers(&server, &[], entries, &TOPICS)?.1.stop()?;
         let (_app, mut node) = start(&server, &[], entries)?;

@@ -26,6 +26,9 @@ pub(crate) fn allows_skipping(metadata: &BTreeMap<String, String>) -> bool {
 /// How the groups of `outrigger topic tail` begin. Such a group ends with its command.
 pub const TAIL_GROUP: &str = "outrigger-tail-";
 
+/// The last part, after `--`, of the group in which an app reads the replies to its sagas.
+pub const REPLY_GROUP: &str = "saga-replies";
+
 /// The options of one consumer's subscription.
 #[derive(Clone, Debug)]
 pub struct SubscribeOptions {

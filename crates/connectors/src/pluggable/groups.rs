@@ -36,13 +36,13 @@ pub(super) async fn delete(
         return Ok(());
     };
     // The instance remembers what is deleted, and goes on discarding it while it is open.
-    let unfinished = |why: String| {
+    let unfinished = |error: DeleteGroupError| {
         link.keep_open(group);
-        DeleteGroupError::Failed(why)
+        error
     };
     Err(match &failure {
         CallFailure::Refused(status) => match status.code() {
-            Code::Aborted => unfinished(failure.to_string()),
+            Code::Aborted => unfinished(DeleteGroupError::Blocked(failure.to_string())),
             Code::InvalidArgument => DeleteGroupError::Invalid(failure.to_string()),
             Code::NotFound => {
                 link.release(group);
@@ -54,9 +54,9 @@ pub(super) async fn delete(
             }
             _ => DeleteGroupError::Failed(failure.to_string()),
         },
-        CallFailure::NoResponse(_) => unfinished(format!(
+        CallFailure::NoResponse(_) => unfinished(DeleteGroupError::Failed(format!(
             "the deletion has not ended yet, so run the command again: {failure}"
-        )),
+        ))),
         CallFailure::Unreachable(_) => DeleteGroupError::Failed(failure.to_string()),
     })
 }

@@ -27,7 +27,7 @@ use outrigger_server::{
     },
     routes,
 };
-use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+use std::{borrow::Cow, sync::Arc};
 
 routes! {
     /// Lists the topics of an embedded broker.
@@ -263,7 +263,7 @@ async fn delete_group(
     match &component.broker {
         // Only the groups of the app's triggers can be named, and its scopes may no longer allow the topic.
         AnyBroker::External(external) if external.broker.deletes_groups() => {
-            let declared = declared_topics(x.host, &pubsub);
+            let declared = trigger_topics(x.host, &pubsub);
             external.check_triggers(declared, &component.consumer_group).map_err(not_deleted)?;
             external.delete_group(&topic, &group).await.map_err(not_deleted)?;
         }
@@ -277,25 +277,24 @@ async fn delete_group(
     Ok(Empty)
 }
 
-/// The topics of `pubsub` that the app's sagas and workflows read, once for each of their groups.
-fn declared_topics(host: &Host, pubsub: &str) -> Vec<String> {
+/// The topic of each trigger on `pubsub`.
+fn trigger_topics(host: &Host, pubsub: &str) -> Vec<String> {
     let documents = &host.components.load().workflows;
-    let sagas = documents.iter().flat_map(|it| &it.saga);
-    let replies = BTreeSet::from_iter(sagas.flat_map(|it| it.reply_topics()));
-    let triggers =
-        documents.iter().flat_map(|it| &it.triggers).filter_map(|(_, trigger)| match trigger {
-            Trigger::Topic { topic, .. } => Some(topic),
+    let triggers = documents.iter().flat_map(|it| &it.triggers);
+    triggers
+        .filter_map(|(_, trigger)| match trigger {
+            Trigger::Topic { topic, .. } if topic.pubsub == pubsub => Some(topic.topic.clone()),
             _ => None,
-        });
-    triggers.chain(&replies).filter(|it| it.pubsub == pubsub).map(|it| it.topic.clone()).collect()
+        })
+        .collect()
 }
 
 fn not_deleted(error: DeleteGroupError) -> Fault {
     match error {
         DeleteGroupError::Unsupported => Fault::new(&codes::TOPIC_NOT_SUPPORTED, error.to_string()),
-        DeleteGroupError::InUse | DeleteGroupError::NotSubscribed(_) => {
-            Fault::new(&codes::GROUP_IN_USE, error.to_string())
-        }
+        DeleteGroupError::InUse
+        | DeleteGroupError::NotSubscribed(_)
+        | DeleteGroupError::Blocked(_) => Fault::new(&codes::GROUP_IN_USE, error.to_string()),
         DeleteGroupError::NotFound => Fault::new(&codes::TOPIC_NOT_FOUND, error.to_string()),
         DeleteGroupError::Invalid(why) => malformed(&why),
         DeleteGroupError::Failed(why) => Fault::new(&codes::TOPIC, why),

@@ -1,7 +1,7 @@
 //! Deleting a consumer group at an operator's request, for a broker that has no tools of its own for that.
 
 use super::{External, held::HeldState};
-use crate::publish::check_name;
+use crate::{REPLY_GROUP, publish::check_name};
 
 /// Why an operator's deletion of a group has not succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,13 +26,17 @@ pub enum DeleteGroupError {
         "a saga or workflow has not subscribed to {0} yet, and may want these events; try again once it has"
     )]
     NotSubscribed(String),
+    /// The group gets no new events, but other events stand in the way of its old ones.
+    #[error("{0}")]
+    Blocked(String),
     /// A part of the work may be done, and the request can be repeated.
     #[error("{0}")]
     Failed(String),
 }
 
 impl External {
-    /// Fails unless each entry of `declared` has its own consumer in a trigger's group. Only then is a group without one unwanted.
+    /// Fails while a trigger is not being read, because its waiting events would look abandoned. `declared` has the topic of
+    /// each trigger.
     pub(crate) fn check_triggers(
         &self,
         declared: Vec<String>,
@@ -43,7 +47,8 @@ impl External {
             let options = &held.subscriber.options;
             let is_reading =
                 matches!(&held.state, HeldState::Reading(reader) if reader.strong_count() > 0);
-            (is_reading && options.group.starts_with(&prefix)).then(|| options.topic.clone())
+            let is_trigger = options.group.starts_with(&prefix) && !reads_replies(&options.group);
+            (is_reading && is_trigger).then(|| options.topic.clone())
         });
         for topic in declared {
             let index = read.iter().position(|it| *it == topic);
@@ -60,6 +65,12 @@ impl External {
         check_name("topic", topic)
             .and(check_name("group", group))
             .map_err(|why| DeleteGroupError::Invalid(why.to_string()))?;
+        // Running instances of a saga's earlier version may await replies on a topic that no file names any more.
+        if reads_replies(group) {
+            return Err(DeleteGroupError::Invalid(format!(
+                "{group} reads replies that running sagas may await; only the groups of triggers can be deleted"
+            )));
+        }
         // The connector does not know of a subscriber that is paused or reconnecting.
         let own = self.held.select(|held| {
             let options = &held.subscriber.options;
@@ -70,4 +81,8 @@ impl External {
         }
         self.broker.delete_group(topic, group).await
     }
+}
+
+fn reads_replies(group: &str) -> bool {
+    group.rsplit_once("--").is_some_and(|(_, last)| last == REPLY_GROUP)
 }

@@ -9,7 +9,8 @@ use crate::{EXTENSION, engine::short_hash, tables::Names};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
-    AnyBroker, Consumer, Delivery, EventIdentity, SubscribeOptions, SubscriptionHandle, Verdict,
+    AnyBroker, Consumer, Delivery, EventIdentity, REPLY_GROUP, SubscribeOptions,
+    SubscriptionHandle, Verdict,
     api::{GroupConflict, HandledBy, PubsubComponent, ReservedTopics, in_process, retry_policy},
 };
 use outrigger_kernel::{BoxFuture, Wall, non_default_namespace};
@@ -53,8 +54,8 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let (topic, purpose, dead_letter_topic) = match duty {
         // The app of the same id in another namespace would take a share of the replies.
         Duty::Replies(topic) => match non_default_namespace(&host.namespace) {
-            None => (topic, "saga-replies".to_owned(), None),
-            Some(namespace) => (topic, format!("{namespace}--saga-replies"), None),
+            None => (topic, REPLY_GROUP.to_owned(), None),
+            Some(namespace) => (topic, format!("{namespace}--{REPLY_GROUP}"), None),
         },
         Duty::Trigger { name, suffix, trigger, .. } => {
             let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
