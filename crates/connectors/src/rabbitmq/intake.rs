@@ -129,7 +129,7 @@ impl Intake {
         lock(&self.held)
     }
 
-    /// Always ends by closing the channel. After a request to consume that was given up, lapin keeps the channel open, with a
+    /// Runs as a task of its own, so that the channel is closed even if the caller gives up. Otherwise lapin would keep a
     /// consumer whose messages nobody reads.
     async fn run(self: Arc<Self>, started: oneshot::Sender<Result<(), Fault>>) {
         let mut consumer = match self.consume().await {
