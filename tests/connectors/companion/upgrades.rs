@@ -5,9 +5,10 @@
 use super::{double::Double, ensure_refused, has, saves, store};
 use crate::pluggable::program::Program;
 use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
 use outrigger_tests::{Folder, Start, components::component, eventually, ports};
 use serde_json::json;
-use std::{net::TcpListener, path::Path};
+use std::{net::TcpListener, path::Path, time::Duration};
 
 fn earlier(start: Start) -> Start {
     match std::env::var_os("OUTRIGGER_OLD_BIN") {
@@ -124,6 +125,27 @@ fn a_store_moves_only_while_no_instance_runs() -> Result<()> {
     let second = new_node(&double, &moved)?.ready()?;
     first.wait_ready()?;
     assert!(saves(&first, "b") && has(&second, "b") && !has(&second, "a"));
+    Ok(())
+}
+
+#[test]
+fn an_instance_that_was_paused_during_a_move_ends() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let unmoved = store("store", &[("host", &host)]);
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    // The process that holds the folder cannot be the paused one, or nobody could reach the store.
+    let mut holder = new_node(&double, &unmoved)?.ready()?;
+    let mut paused = new_node(&double, &unmoved)?.ready()?;
+    assert!(saves(&paused, "a"));
+    paused.signal(Signal::SIGSTOP)?;
+    holder.stop()?;
+    let first = new_node(&double, &moved)?.ready()?;
+    assert!(saves(&first, "b"));
+    paused.signal(Signal::SIGCONT)?;
+    assert_eq!(paused.wait(Duration::from_secs(60))?.code(), Some(74));
+    ensure!(paused.log().contains("store has moved to its external system"), "{}", paused.log());
+    assert!(has(&new_node(&double, &unmoved)?.ready()?, "b"));
     Ok(())
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod facilities;
 mod fixed_groups;
 pub(crate) mod gateway;
 pub(super) mod ineffective;
+mod moves;
 pub(crate) mod pipelines;
 pub(crate) mod plugged;
 mod references;
@@ -21,7 +22,7 @@ pub(crate) mod stand_in;
 use crate::{
     Node, blocks::BLOCKS, policies::Policies, resources::Loaded, settings::app::AppSettings,
 };
-use backend::{Backend, Lookups};
+use backend::{Backend, Choice, Lookups};
 use facilities::AppFacilities;
 use outrigger_calls::{CallOptions, CallPolicy, CallerLimits, HttpEndpoint, Inbound};
 use outrigger_command::failure::Failure;
@@ -279,6 +280,9 @@ impl Builder<'_> {
         }
         if backend == Backend::External && self.needs_record(component) {
             self.unrecorded.push(component.clone());
+        }
+        if backend == Backend::Engine && matches!(choice, Some(Choice::Embedded)) {
+            self.watch_for_move(component)?;
         }
         Ok(None)
     }

@@ -27,6 +27,7 @@ use outrigger_resources::{
 };
 use outrigger_server::factory::{Backend, EMBEDDED, unusable};
 use outrigger_state::{GetError, Store};
+use outrigger_work::until_done;
 use std::{fmt::Display, time::Duration};
 
 /// By a component's name and type: whether its external system serves it.
@@ -208,6 +209,21 @@ async fn record_one(
         }
         // After a move without a record, the nodes that start later would be refused.
         wait_for_store(node, component, error).await;
+    }
+}
+
+/// Returns once the external system is recorded for `component`.
+pub(super) async fn until_external(space: &Space, component: &Component) {
+    let key = &key(component);
+    let mut changes = space.watch(IS_EXTERNAL.range(key));
+    let read = || {
+        space.transact(deadline(space), |tx| async move {
+            tx.peek::<_, _, DataError>(&IS_EXTERNAL, key).await
+        })
+    };
+    let what = "reading where a component has its data";
+    while until_done(&**space.world(), what, read).await.0 != Some(true) {
+        changes.changed().await;
     }
 }
 

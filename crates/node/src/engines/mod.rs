@@ -74,6 +74,8 @@ pub(crate) struct Engines {
     peers: Option<Arc<PeerProcesses>>,
     limits: OnceLock<Arc<SharedLimits>>,
     served_externally: ServedExternally,
+    /// The name of a component that has left the embedded store while this process used it there.
+    pub(crate) moved: Arc<tokio::sync::SetOnce<String>>,
 }
 
 /// The engine of the data folder.
@@ -164,6 +166,7 @@ impl Engines {
             peers,
             limits,
             served_externally,
+            moved: Arc::default(),
         }
     }
 

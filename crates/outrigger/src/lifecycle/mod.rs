@@ -250,6 +250,10 @@ impl StartedRuntime {
                     tracing::error!(target: NOTICE, "{}", Failure::from(why));
                     return ShutdownReason::StoreFailed;
                 }
+                failure = self.node.until_component_moves() => {
+                    tracing::error!(target: NOTICE, "{failure}");
+                    return ShutdownReason::StoreFailed;
+                }
                 reason = self.node.until_store_fails() => {
                     tracing::error!(target: NOTICE, "{}", store_failed(&self.node, &reason));
                     return ShutdownReason::StoreFailed;
