@@ -193,6 +193,9 @@ func (m *mqtt) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, h
 	if err != nil {
 		return err
 	}
+	if kitstrings.IsTruthy(request.Metadata["retainedOnce"]) && !m.settings.CleanSession {
+		handle = session.withRetainedOnce(handle)
+	}
 	session.route(filter, mqttSubscription{ctx: ctx, handle: handle})
 	if m.settings.CleanSession || kitstrings.IsTruthy(request.Metadata["unsubscribeOnClose"]) {
 		context.AfterFunc(ctx, func() { session.client.Unsubscribe(filter) })

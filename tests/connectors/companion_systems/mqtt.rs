@@ -194,3 +194,24 @@ fn the_group_of_a_trigger_that_cannot_subscribe_keeps_its_events() -> Result<()>
     drop(app.wait_for("/on/ship", 1));
     Ok(())
 }
+
+#[test]
+#[ignore = "needs the companion"]
+fn a_retained_message_without_an_id_starts_no_saga_at_a_restart() -> Result<()> {
+    const RETAINED: &str =
+        "/v1.0/publish/pubsub/orders?metadata.retain=true&metadata.rawPayload=true";
+    for entries in [&[][..], &[SESSION_PER_TOPIC]] {
+        let server = System::mosquitto()?;
+        // The trigger is new at the first of these starts, and gets the message that was retained before.
+        post(&start(&server, &[], entries)?.1, RETAINED, &json!("old"))?;
+        for expected in [&["old", "new"][..], &["new"]] {
+            let (app, mut node) = start_with_triggers(&server, &[], entries, &["orders"])?;
+            drop(app.wait_for("/on/ship", expected.len() - 1));
+            post(&node, RETAINED, &json!("new"))?;
+            drop(app.wait_for("/on/ship", expected.len()));
+            node.stop()?;
+            assert_eq!(app.bodies("/on/ship"), expected);
+        }
+    }
+    Ok(())
+}

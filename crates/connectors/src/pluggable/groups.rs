@@ -14,6 +14,11 @@ use tonic::Code;
 /// How long the request waits for the group's events to be discarded.
 const DELETED_WITHIN: Duration = Duration::from_secs(20);
 
+/// Whether `group` is that of a trigger or of a saga's replies, on a broker with sessions. `link` is that of the app's own group.
+pub(super) fn is_session_of_trigger(link: &Link, group: &str) -> bool {
+    link.client_id().is_some_and(|own| group.starts_with(&format!("{own}--")))
+}
+
 /// Deletes `group`'s subscription to `topic`, and its events. `link` is that of the app's own group.
 pub(super) async fn delete(
     link: &Arc<Link>,
@@ -22,7 +27,7 @@ pub(super) async fn delete(
 ) -> Result<(), DeleteGroupError> {
     let own = link.client_id().ok_or(DeleteGroupError::Unsupported)?;
     // Connecting with another app's client id would take its session. What the app itself wants is unknown while it is down.
-    if !group.starts_with(&format!("{own}--")) {
+    if !is_session_of_trigger(link, group) {
         return Err(DeleteGroupError::Invalid(format!(
             "only the groups of triggers can be deleted, which begin with {own}--; for a subscription or a pull, add the topic to the setting discardTopics"
         )));
