@@ -15,7 +15,7 @@ import (
 type mailer struct{ *smtp.Mailer }
 
 func newMailer(binding bindings.OutputBinding, _ logger.Logger) bindings.OutputBinding {
-	return mailer{binding.(*smtp.Mailer)}
+	return ruledBinding{mailer{binding.(*smtp.Mailer)}, asGoString}
 }
 
 // Invoke works on a copy. The component writes a request's recipients into its settings, so they would get later mails.

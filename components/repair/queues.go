@@ -12,7 +12,6 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/smithy-go/middleware"
-	"github.com/dapr/components-contrib/bindings"
 	"github.com/dapr/components-contrib/pubsub"
 	"github.com/dapr/kit/logger"
 )
@@ -89,17 +88,11 @@ func (s sns) Publish(ctx context.Context, request *pubsub.PublishRequest) error 
 	return s.PubSub.Publish(ctx, request)
 }
 
-type sqsBinding struct{ bindings.InputOutputBinding }
-
-func newSQSBinding(construct func(logger.Logger) any, log logger.Logger) any {
-	return sqsBinding{withPauses(construct, log).(bindings.InputOutputBinding)}
-}
-
-func (s sqsBinding) Invoke(ctx context.Context, request *bindings.InvokeRequest) (*bindings.InvokeResponse, error) {
-	if !utf8.Valid(request.Data) {
+func refuseBinary(data []byte) ([]byte, error) {
+	if !utf8.Valid(data) {
 		return nil, errNotText
 	}
-	return s.InputOutputBinding.Invoke(ctx, request)
+	return data, nil
 }
 
 // withPauses is for components that log a failed poll and poll again at once. Their logger is the only place to wait.

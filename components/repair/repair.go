@@ -16,11 +16,19 @@ type repair func(construct func(logger.Logger) any, log logger.Logger) any
 
 // By package of the collection.
 var repairs = map[string]repair{
-	"bindings/aws/sqs":                newSQSBinding,
-	"bindings/azure/storagequeues":    withPauses,
+	"bindings/aws/dynamodb":           withData(refuseRounding),
+	"bindings/aws/s3":                 withData(numberAsText),
+	"bindings/aws/ses":                withData(asGoString),
+	"bindings/aws/sns":                withData(messageAsText),
+	"bindings/aws/sqs":                queueWithData(refuseBinary),
+	"bindings/azure/blobstorage":      withData(asGoString),
+	"bindings/azure/storagequeues":    queueWithData(asGoString),
 	"bindings/mqtt3":                  wrap(newMQTTBinding),
+	"bindings/mysql":                  wrap(newMySQLBinding),
 	"bindings/postmark":               wrap(newPostmark),
 	"bindings/smtp":                   wrap(newMailer),
+	"bindings/twilio/sendgrid":        withData(asGoString),
+	"bindings/twilio/sms":             withData(numberAsText),
 	"pubsub/aws/snssqs":               wrap(newSNS),
 	"pubsub/mqtt3":                    wrap(newMQTT),
 	"secretstores/aws/parameterstore": absentIf("ParameterNotFound"),

@@ -72,6 +72,21 @@ fn mysql_runs_statements() -> Result<()> {
     let node = sidecar(&[file])?.ready()?;
     let statement = json!({"sql": "SELECT UPPER(?) AS word", "params": r#"["ahoy"]"#});
     assert_eq!(invoke(&node, "query", &Value::Null, &statement)?.json(), json!([{"word": "AHOY"}]));
+    let run = |operation: &str, sql: &str, params: &str| {
+        invoke(&node, operation, &Value::Null, &json!({"sql": sql, "params": params}))
+    };
+    run("exec", "CREATE DATABASE shop", "")?;
+    run("exec", "CREATE TABLE shop.payments (id BIGINT, total DECIMAL(30, 2), note TEXT)", "")?;
+    // Both ids are the same double.
+    let rows = "[1234567890123456768, 12345678901234567.89, 1234567890123456789, 1]";
+    run("exec", "INSERT INTO shop.payments (id, total) VALUES (?, ?), (?, ?)", rows)?;
+    run("exec", "DELETE FROM shop.payments WHERE id = ?", "[1234567890123456789]")?;
+    let left = json!([{"id": 1_234_567_890_123_456_768_i64, "total": "12345678901234567.89"}]);
+    assert_eq!(run("query", "SELECT * FROM shop.payments", "")?.json(), left);
+    // The subquery fails only for the second row.
+    let cut_short = "SELECT (SELECT 1 UNION SELECT t.n) FROM (SELECT 1 AS n UNION SELECT 2) AS t";
+    let error = run("query", cut_short, "").unwrap_err();
+    assert!(error.to_string().contains("more than 1 row"), "{error}");
     Ok(())
 }
 
