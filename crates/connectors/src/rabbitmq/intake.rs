@@ -32,7 +32,7 @@ use lapin::{
 use outrigger_kernel::{Deadline, World, within};
 use std::{
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 use tokio::sync::{Notify, oneshot, watch};
@@ -91,6 +91,7 @@ pub(super) struct Intake {
     replace: Notify,
     /// Why the task has ended.
     pub(super) failure: OnceLock<Fault>,
+    collision_warning: Once,
 }
 
 impl Intake {
@@ -110,6 +111,7 @@ impl Intake {
             reader,
             replace: Notify::new(),
             failure: OnceLock::new(),
+            collision_warning: Once::new(),
         });
         let (sender, started) = oneshot::channel();
         drop(intake.world().spawn("RabbitMQ intake", Box::pin(Arc::clone(&intake).run(sender))));
@@ -304,12 +306,32 @@ impl Intake {
                 }
             }
         }
+        self.warn_of_collision(delivery.exchange.as_str());
         let mut message = received(delivery, self.terms.with_properties);
         // Tags recur on the next channel, and the delivery path forgets a whole group when one of its messages has gone back.
         message.receipt.group = self.world().random();
         self.held().add(message, self.world().mono());
         self.reader.send_replace(());
         Ok(())
+    }
+
+    /// The groups `shop` and `shop-eu` both name a queue `shop-eu-orders`. That cannot be refused, because a message looks the
+    /// same if the user has bound the exchange `eu-orders` to `orders`.
+    fn warn_of_collision(&self, exchange: &str) {
+        let queue = self.terms.queue.as_str();
+        let is_other =
+            self.terms.routing.as_ref().is_some_and(|it| it.exchange.name.as_str() != exchange);
+        if is_other
+            && !exchange.is_empty()
+            && let Some(group) = queue.strip_suffix(exchange).and_then(|it| it.strip_suffix('-'))
+        {
+            self.collision_warning.call_once(|| {
+                tracing::warn!(
+                    queue,
+                    "the queue has an event of the topic {exchange}. If the group {group} reads that topic, both have this queue and take each other's events: give one of them another consumerID"
+                );
+            });
+        }
     }
 
     async fn renew(&self, delivery: &Delivery) -> Result<(), Fault> {
