@@ -184,7 +184,7 @@ async fn delete_group(args: ConsumerGroupArgs, context: &Context) -> Result<(), 
     DeleteConsumerGroup::call(&client, [&pubsub, &topic, &group]).query(&query).send(&what).await?;
     output::done(
         output.format(),
-        &format!("{group} is deleted"),
+        &format!("{group} is deleted from {topic}"),
         "group",
         &serde_json::json!({ "group": group }),
     );
