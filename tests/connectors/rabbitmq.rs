@@ -10,7 +10,9 @@ use outrigger_events::{
     dead_letter::REDRIVE_GROUP,
 };
 use outrigger_kernel::World;
-use outrigger_tests::{App, Reply, Start, components, eventually, servers::RabbitMq, wait::SOON};
+use outrigger_tests::{
+    App, Reply, Start, app::subscriptions, components, eventually, servers::RabbitMq, wait::SOON,
+};
 use serde_json::{Value, json};
 use std::{
     sync::{
@@ -461,5 +463,21 @@ fn daprs_message_id_does_not_deduplicate() -> Result<()> {
         assert_eq!(taken.len(), count, "{spelling}");
         assert_eq!(taken[0]["properties"]["message_id"], "one");
     }
+    Ok(())
+}
+
+#[test]
+fn two_groups_that_name_one_queue_are_reported() -> Result<()> {
+    server().make_group("parcels", "shop-eu")?;
+    let list = subscriptions("bus", &["eu-parcels"]);
+    let app = App::start(move |incoming| match incoming.path.as_str() {
+        "/dapr/subscribe" => Reply::json(&list),
+        _ => Reply::verdict("SUCCESS"),
+    })?;
+    let entries = [("connectionString", &*server().address()), PERMANENT];
+    let file = components::component("bus", KIND, "v1", &entries);
+    let node = Start::sidecar("shop").resource("bus.yaml", &file).app_port(app.port).ready()?;
+    node.post("/v1.0/publish/bus/parcels", &json!(1))?;
+    eventually("the warning", || node.log().find("If the group shop-eu reads that topic"));
     Ok(())
 }
