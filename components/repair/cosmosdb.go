@@ -35,6 +35,10 @@ type cosmosDB struct {
 func newCosmosDB(store state.Store) state.Store {
 	c := &cosmosDB{}
 	// Cosmos DB holds every number as a float64.
+	fitsFloat := func(part any) bool {
+		_, isLarge := part.(int64)
+		return !isLarge
+	}
 	c.ruled = ruled{store, []rule{c.parseBytes, bytesUnlessExact(fitsFloat)}, mentions("failed with status code 412")}
 	return c
 }

@@ -153,18 +153,6 @@ func (s *mqttSession) route(filter string, subscription mqttSubscription) {
 	}
 }
 
-// withRetainedOnce passes on a retained message only in a new session. The broker sends a copy at each request to subscribe,
-// although an older session has got the message when it was published. Call it before route.
-func (s *mqttSession) withRetainedOnce(handle pubsub.Handler) pubsub.Handler {
-	wasKnown := s.isKnown.Load()
-	return func(ctx context.Context, message *pubsub.NewMessage) error {
-		if message.Metadata["retained"] == "true" && (wasKnown || s.hasReconnected.Load()) {
-			return nil
-		}
-		return handle(ctx, message)
-	}
-}
-
 // markDeleted makes the messages of filter unwanted, until a subscription matches them.
 func (s *mqttSession) markDeleted(filter string) {
 	s.mutex.Lock()

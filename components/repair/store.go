@@ -117,12 +117,6 @@ func bytesUnlessExact(accept func(part any) bool) rule {
 	}
 }
 
-// fitsFloat rejects the large integers that protocol.DecodeExactly accepts.
-func fitsFloat(part any) bool {
-	_, isLarge := part.(int64)
-	return !isLarge
-}
-
 // inexactKeys refuses a table whose collation the statement alter would make binary.
 func inexactKeys(collation, alter string) error {
 	return fmt.Errorf("the collation %s treats different keys as equal: run `%s`, or set %s to true", collation, alter, allowInexactKeys)

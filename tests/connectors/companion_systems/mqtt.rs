@@ -197,21 +197,29 @@ fn the_group_of_a_trigger_that_cannot_subscribe_keeps_its_events() -> Result<()>
 
 #[test]
 #[ignore = "needs the companion"]
-fn a_retained_message_without_an_id_starts_no_saga_at_a_restart() -> Result<()> {
-    const RETAINED: &str =
-        "/v1.0/publish/pubsub/orders?metadata.retain=true&metadata.rawPayload=true";
+fn the_copies_of_a_retained_message_start_one_saga() -> Result<()> {
+    const TOPICS: [&str; 2] = ["one", "two"];
     for entries in [&[][..], &[SESSION_PER_TOPIC]] {
         let server = System::mosquitto()?;
-        // The trigger is new at the first of these starts, and gets the message that was retained before.
-        post(&start(&server, &[], entries)?.1, RETAINED, &json!("old"))?;
-        for expected in [&["old", "new"][..], &["new"]] {
-            let (app, mut node) = start_with_triggers(&server, &[], entries, &["orders"])?;
-            drop(app.wait_for("/on/ship", expected.len() - 1));
-            post(&node, RETAINED, &json!("new"))?;
-            drop(app.wait_for("/on/ship", expected.len()));
-            node.stop()?;
-            assert_eq!(app.bodies("/on/ship"), expected);
+        let (_app, mut publisher) = start(&server, &[], entries)?;
+        for topic in TOPICS {
+            let path = format!(
+                "/v1.0/publish/pubsub/{topic}?metadata.retain=true&metadata.rawPayload=true"
+            );
+            post(&publisher, &path, &json!("retained"))?;
         }
+        publisher.stop()?;
+        let (app, mut first) = start_with_triggers(&server, &[], entries, &TOPICS)?;
+        drop(app.wait_for("/on/ship", TOPICS.len()));
+        first.stop()?;
+        let files = [server.component("pubsub", "pubsub.mqtt3", entries), saga(&TOPICS)];
+        let mut node = sidecar(&files)?.app_port(app.port).data(&first.data).ready()?;
+        for topic in TOPICS {
+            post(&node, &format!("/v1.0/publish/pubsub/{topic}"), &json!("new"))?;
+        }
+        drop(app.wait_for("/on/ship", 2 * TOPICS.len()));
+        node.stop()?;
+        assert_eq!(app.bodies("/on/ship"), ["retained", "retained", "new", "new"]);
     }
     Ok(())
 }

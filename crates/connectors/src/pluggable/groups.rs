@@ -15,7 +15,7 @@ use tonic::Code;
 const DELETED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Whether `group` is that of a trigger or of a saga's replies, on a broker with sessions. `link` is that of the app's own group.
-pub(super) fn is_session_of_trigger(link: &Link, group: &str) -> bool {
+pub(super) fn is_saga_session(link: &Link, group: &str) -> bool {
     link.client_id().is_some_and(|own| group.starts_with(&format!("{own}--")))
 }
 
@@ -27,7 +27,7 @@ pub(super) async fn delete(
 ) -> Result<(), DeleteGroupError> {
     let own = link.client_id().ok_or(DeleteGroupError::Unsupported)?;
     // Connecting with another app's client id would take its session. What the app itself wants is unknown while it is down.
-    if !is_session_of_trigger(link, group) {
+    if !is_saga_session(link, group) {
         return Err(DeleteGroupError::Invalid(format!(
             "only the groups of triggers can be deleted, which begin with {own}--; for a subscription or a pull, add the topic to the setting discardTopics"
         )));
