@@ -84,10 +84,15 @@ func number(written json.Number) (any, error) {
 		return integer, nil
 	}
 	float, err := written.Float64()
-	if err != nil || digits(strconv.FormatFloat(float, 'e', -1, 64)) != digits(string(written)) {
+	if err != nil || !SameDigits(strconv.FormatFloat(float, 'e', -1, 64), string(written)) {
 		return nil, fmt.Errorf("the number %.40s would be rounded", written)
 	}
 	return float, nil
+}
+
+// SameDigits reports whether two numbers have the same significant digits, whatever their notation.
+func SameDigits(a, b string) bool {
+	return digits(a) == digits(b)
 }
 
 // digits returns the significant digits of a number.

@@ -10,7 +10,6 @@ import (
 
 	"github.com/dapr/components-contrib/bindings"
 	"github.com/dapr/kit/logger"
-	"google.golang.org/grpc/codes"
 
 	"outrigger.dev/outrigger.git/components/protocol"
 )
@@ -37,22 +36,6 @@ func withData(rule dataRule) repair {
 	return wrap(func(binding bindings.OutputBinding, _ logger.Logger) bindings.OutputBinding {
 		return ruledBinding{binding, rule}
 	})
-}
-
-type ruledQueue struct {
-	bindings.InputOutputBinding
-	rule dataRule
-}
-
-func (q ruledQueue) Invoke(ctx context.Context, request *bindings.InvokeRequest) (*bindings.InvokeResponse, error) {
-	return ruledBinding{q.InputOutputBinding, q.rule}.Invoke(ctx, request)
-}
-
-// queueWithData is for a binding that also polls a queue.
-func queueWithData(rule dataRule) repair {
-	return func(construct func(logger.Logger) any, log logger.Logger) any {
-		return ruledQueue{withPauses(construct, log).(bindings.InputOutputBinding), rule}
-	}
 }
 
 // asGoString is for bindings that read a JSON string as a literal of Go. Go lacks the escapes \/ and \ud83d\ude00, so they
@@ -90,13 +73,9 @@ func messageAsText(data []byte) ([]byte, error) {
 	return json.Marshal(map[string]any{"message": string(request.Message), "subject": request.Subject})
 }
 
-// refuseRounding is for DynamoDB, whose binding decodes all numbers as float64.
-func refuseRounding(data []byte) ([]byte, error) {
-	if !json.Valid(data) {
-		return data, nil
-	}
-	if _, err := protocol.DecodeExactly(data, fitsFloat); err != nil {
-		return nil, protocol.Refuse(codes.InvalidArgument, "the binding would change the item (%v): send a number with more than 15 digits as a string", err)
-	}
-	return data, nil
+// decodeKeepingNumbers is like json.Unmarshal, but a number in an interface stays a json.Number. It reports whether it succeeded.
+func decodeKeepingNumbers(data []byte, target any) bool {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	return json.Valid(data) && decoder.Decode(target) == nil
 }

@@ -1,8 +1,11 @@
 package repair
 
 import (
+	"context"
 	"reflect"
 	"testing"
+
+	"github.com/dapr/components-contrib/bindings"
 )
 
 func TestDataKeepsItsMeaning(t *testing.T) {
@@ -20,7 +23,7 @@ func TestDataKeepsItsMeaning(t *testing.T) {
 		{numberAsText, `"7"`, `"7"`},
 		{messageAsText, `{"message":{"total":9007199254740993},"subject":"s"}`, `{"message":"{\"total\":9007199254740993}","subject":"s"}`},
 		{messageAsText, `{"message":"text"}`, `{"message":"text"}`},
-		{refuseRounding, `{"total":19.99}`, `{"total":19.99}`},
+		{alwaysGoString, `plain`, `"plain"`},
 	} {
 		if got, err := it.rule([]byte(it.given)); err != nil || string(got) != it.want {
 			t.Errorf("%s became %s (%v), want %s", it.given, got, err, it.want)
@@ -28,24 +31,36 @@ func TestDataKeepsItsMeaning(t *testing.T) {
 	}
 }
 
-func TestAnItemThatWouldBeRoundedIsRefused(t *testing.T) {
-	for _, item := range []string{`{"id":9007199254740993}`, `{"total":[12345678901234567.89]}`} {
-		if _, err := refuseRounding([]byte(item)); err == nil {
-			t.Errorf("accepted %s", item)
-		}
-	}
-}
-
 func TestSQLArgumentsKeepTheirDigits(t *testing.T) {
-	got, err := sqlArguments(`[7, 0.1, 9007199254740992, -9007199254740993, 18446744073709551615, 12345678901234567.89, "a", null]`)
+	got, err := sqlArguments(`[7, 0.1, 19.989999999999998, 900719925474099.12, 1234567890123456, -9007199254740993, 18446744073709551615, 12345678901234567.89, "a", null]`)
 	check(t, err)
-	want := []any{7.0, 0.1, uint64(9007199254740992), int64(-9007199254740993), uint64(18446744073709551615), "12345678901234567.89", "a", nil}
+	want := []any{7.0, 0.1, 19.99, "900719925474099.12", uint64(1234567890123456), int64(-9007199254740993), uint64(18446744073709551615), "12345678901234567.89", "a", nil}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %#v", got)
 	}
 	for _, params := range []string{`{}`, `[1] [2]`, `[1`} {
 		if _, err := sqlArguments(params); err == nil {
 			t.Errorf("accepted %s", params)
+		}
+	}
+}
+
+type acceptingQueue struct{ bindings.InputOutputBinding }
+
+func (acceptingQueue) Init(context.Context, bindings.Metadata) error { return nil }
+
+func (acceptingQueue) Invoke(context.Context, *bindings.InvokeRequest) (*bindings.InvokeResponse, error) {
+	return nil, nil
+}
+
+func TestAStorageQueueTakesBinaryDataOnlyAsBase64(t *testing.T) {
+	for setting, isAccepted := range map[string]bool{"": false, "true": true} {
+		queue := storageQueue{InputOutputBinding: acceptingQueue{}}
+		var settings bindings.Metadata
+		settings.Properties = map[string]string{"encodeBase64": setting}
+		check(t, queue.Init(t.Context(), settings))
+		if _, err := queue.Invoke(t.Context(), &bindings.InvokeRequest{Data: []byte{0xff}}); (err == nil) != isAccepted {
+			t.Errorf("with encodeBase64 %q: %v", setting, err)
 		}
 	}
 }

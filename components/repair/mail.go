@@ -24,18 +24,11 @@ func (m mailer) Invoke(ctx context.Context, request *bindings.InvokeRequest) (*b
 	return copied.Invoke(ctx, request)
 }
 
-type postmark struct{ bindings.OutputBinding }
-
-func newPostmark(binding bindings.OutputBinding, _ logger.Logger) bindings.OutputBinding {
-	return postmark{binding}
-}
-
-// Invoke quotes the body. The component sends an empty one in place of anything that is not a string literal of Go.
-func (p postmark) Invoke(ctx context.Context, request *bindings.InvokeRequest) (*bindings.InvokeResponse, error) {
+// alwaysGoString is for Postmark, which sends an empty body in place of anything that is not a string literal of Go.
+func alwaysGoString(data []byte) ([]byte, error) {
 	var body string
-	if json.Unmarshal(request.Data, &body) != nil {
-		body = string(request.Data)
+	if json.Unmarshal(data, &body) != nil {
+		body = string(data)
 	}
-	request.Data = strconv.AppendQuote(nil, body)
-	return p.OutputBinding.Invoke(ctx, request)
+	return strconv.AppendQuote(nil, body), nil
 }

@@ -8,9 +8,9 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"encoding/json"
+	"math"
 	"reflect"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/dapr/components-contrib/bindings"
@@ -23,8 +23,12 @@ import (
 const (
 	execOperation  bindings.OperationKind = "exec"
 	queryOperation bindings.OperationKind = "query"
-	// From here on, several integers compare as equal to one double.
-	ambiguousInteger = 1 << 53
+	// From here on, MySQL writes a double with an exponent, and soon several integers equal one double.
+	largeInteger = 1e15
+	// Some encoders print every double with this many digits, such as 19.989999999999998 for 19.99.
+	doubleDigits = 17
+	// From here on, so many digits are more likely an amount with cents.
+	largeAmount = 1e13
 )
 
 type mySQLBinding struct {
@@ -136,10 +140,8 @@ func sqlArguments(params string) ([]any, error) {
 	if params == "" {
 		return nil, nil
 	}
-	decoder := json.NewDecoder(strings.NewReader(params))
-	decoder.UseNumber()
 	var arguments []any
-	if !json.Valid([]byte(params)) || decoder.Decode(&arguments) != nil {
+	if !decodeKeepingNumbers([]byte(params), &arguments) {
 		return nil, protocol.Refuse(codes.InvalidArgument, "the metadata entry params must be a JSON array")
 	}
 	for i, argument := range arguments {
@@ -152,14 +154,19 @@ func sqlArguments(params string) ([]any, error) {
 
 // sqlNumber keeps a number a double, as in Dapr, if that is exact: the type of a parameter decides the type of a result.
 func sqlNumber(written json.Number) any {
-	if integer, err := strconv.ParseUint(written.String(), 10, 64); err == nil && integer >= ambiguousInteger {
+	if integer, err := strconv.ParseUint(written.String(), 10, 64); err == nil && integer >= largeInteger {
 		return integer
 	}
-	if integer, err := written.Int64(); err == nil && integer <= -ambiguousInteger {
+	if integer, err := written.Int64(); err == nil && integer <= -largeInteger {
 		return integer
 	}
 	if exact, err := protocol.DecodeExactly([]byte(written), nil); err == nil {
 		return exact
+	}
+	if float, err := written.Float64(); err == nil && math.Abs(float) < largeAmount {
+		if protocol.SameDigits(strconv.FormatFloat(float, 'g', doubleDigits, 64), written.String()) {
+			return float
+		}
 	}
 	return written.String()
 }

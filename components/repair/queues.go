@@ -12,8 +12,13 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/smithy-go/middleware"
+	"github.com/dapr/components-contrib/bindings"
 	"github.com/dapr/components-contrib/pubsub"
 	"github.com/dapr/kit/logger"
+	kitstrings "github.com/dapr/kit/strings"
+	"google.golang.org/grpc/codes"
+
+	"outrigger.dev/outrigger.git/components/protocol"
 )
 
 const (
@@ -88,11 +93,40 @@ func (s sns) Publish(ctx context.Context, request *pubsub.PublishRequest) error 
 	return s.PubSub.Publish(ctx, request)
 }
 
-func refuseBinary(data []byte) ([]byte, error) {
-	if !utf8.Valid(data) {
+type sqsBinding struct{ bindings.InputOutputBinding }
+
+func newSQSBinding(construct func(logger.Logger) any, log logger.Logger) any {
+	return sqsBinding{withPauses(construct, log).(bindings.InputOutputBinding)}
+}
+
+func (s sqsBinding) Invoke(ctx context.Context, request *bindings.InvokeRequest) (*bindings.InvokeResponse, error) {
+	if !utf8.Valid(request.Data) {
 		return nil, errNotText
 	}
-	return data, nil
+	return s.InputOutputBinding.Invoke(ctx, request)
+}
+
+type storageQueue struct {
+	bindings.InputOutputBinding
+	encodesBase64 bool
+}
+
+func newStorageQueue(construct func(logger.Logger) any, log logger.Logger) any {
+	return &storageQueue{InputOutputBinding: withPauses(construct, log).(bindings.InputOutputBinding)}
+}
+
+func (q *storageQueue) Init(ctx context.Context, settings bindings.Metadata) error {
+	encodes, _ := settings.GetProperty("encodeBase64")
+	q.encodesBase64 = kitstrings.IsTruthy(encodes)
+	return q.InputOutputBinding.Init(ctx, settings)
+}
+
+// Invoke refuses the bytes that the service's XML would replace.
+func (q *storageQueue) Invoke(ctx context.Context, request *bindings.InvokeRequest) (*bindings.InvokeResponse, error) {
+	if !q.encodesBase64 && !utf8.Valid(request.Data) {
+		return nil, protocol.Refuse(codes.InvalidArgument, "data that is not UTF-8 needs the setting encodeBase64")
+	}
+	return ruledBinding{q.InputOutputBinding, asGoString}.Invoke(ctx, request)
 }
 
 // withPauses is for components that log a failed poll and poll again at once. Their logger is the only place to wait.

@@ -16,16 +16,16 @@ type repair func(construct func(logger.Logger) any, log logger.Logger) any
 
 // By package of the collection.
 var repairs = map[string]repair{
-	"bindings/aws/dynamodb":           withData(refuseRounding),
+	"bindings/aws/dynamodb":           wrap(newDynamoBinding),
 	"bindings/aws/s3":                 withData(numberAsText),
 	"bindings/aws/ses":                withData(asGoString),
 	"bindings/aws/sns":                withData(messageAsText),
-	"bindings/aws/sqs":                queueWithData(refuseBinary),
+	"bindings/aws/sqs":                newSQSBinding,
 	"bindings/azure/blobstorage":      withData(asGoString),
-	"bindings/azure/storagequeues":    queueWithData(asGoString),
+	"bindings/azure/storagequeues":    newStorageQueue,
 	"bindings/mqtt3":                  wrap(newMQTTBinding),
 	"bindings/mysql":                  wrap(newMySQLBinding),
-	"bindings/postmark":               wrap(newPostmark),
+	"bindings/postmark":               withData(alwaysGoString),
 	"bindings/smtp":                   wrap(newMailer),
 	"bindings/twilio/sendgrid":        withData(asGoString),
 	"bindings/twilio/sms":             withData(numberAsText),

@@ -124,9 +124,14 @@ fn aws_keeps_files_and_items_and_carries_events() -> Result<()> {
     carries_events(&moto, "bindings.aws.sqs", &[("queueName", "orders")])?;
 
     let node = sidecar(&[moto.component("tried", "bindings.aws.dynamodb", &[])])?.ready()?;
-    invoke(&node, "create", &json!({"key": "a"}), &json!({}))?;
+    invoke(
+        &node,
+        "create",
+        &json!({"key": "a", "ticks": 639_030_528_000_000_001_i64}),
+        &json!({}),
+    )?;
     let found = moto.aws("dynamodb", "DynamoDB_20120810.Scan", &json!({"TableName": "tests"}))?;
-    assert_eq!(found["Items"], json!([{"key": {"S": "a"}}]));
+    assert_eq!(found["Items"], json!([{"key": {"S": "a"}, "ticks": {"N": "639030528000000001"}}]));
     Ok(())
 }
 
