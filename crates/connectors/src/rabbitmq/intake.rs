@@ -315,8 +315,8 @@ impl Intake {
         Ok(())
     }
 
-    /// The groups `shop` and `shop-eu` both name a queue `shop-eu-orders`. That cannot be refused, because a message looks the
-    /// same if the user has bound the exchange `eu-orders` to `orders`.
+    /// The group `shop` with the topic `eu-orders`, and `shop-eu` with `orders`, share one queue. This only warns, because a
+    /// deliberate binding between the two exchanges looks the same.
     fn warn_of_collision(&self, exchange: &str) {
         let queue = self.terms.queue.as_str();
         let is_other =
