@@ -129,12 +129,21 @@ fn a_store_moves_only_while_no_instance_runs() -> Result<()> {
 }
 
 #[test]
+fn a_store_does_not_move_while_the_holder_of_the_folder_is_paused() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let holder = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
+    holder.signal(Signal::SIGSTOP)?;
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    ensure_refused(new_node(&double, &moved)?, "OUTR-0006")
+}
+
+#[test]
 fn an_instance_that_was_paused_during_a_move_ends() -> Result<()> {
     let double = Double::new()?;
     let host = format!("127.0.0.1:{}", ports::free());
     let unmoved = store("store", &[("host", &host)]);
     let moved = store("store", &[("host", &host), ("embedded", "false")]);
-    // The process that holds the folder cannot be the paused one, or nobody could reach the store.
     let mut holder = new_node(&double, &unmoved)?.ready()?;
     let mut paused = new_node(&double, &unmoved)?.ready()?;
     assert!(saves(&paused, "a"));

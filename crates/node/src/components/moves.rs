@@ -48,7 +48,7 @@ impl Node {
             format!("component {name} has moved to its external system, so this runtime ends");
         Failure::new("OUTR-0029", Exit::StoreFailed, what)
             .why("this runtime still serves it from the embedded store, which the others no longer read")
-            .help("start this runtime again: it then uses the external system")
-            .help("what it has accepted since the move is in the embedded store")
+            .help("start this runtime again, with the same resource files as the others")
+            .help("its last writes may be in the embedded store: for each state store that has moved, repeat `outrigger state copy`")
     }
 }

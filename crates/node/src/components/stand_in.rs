@@ -13,8 +13,8 @@ use super::{
     listens,
 };
 use crate::{
-    Node, leftovers::any_runs_elsewhere, logging::NOTICE, resources::is_in_dapr_home,
-    settings::node::ComponentsMode,
+    Node, engines::FOLDER_HELD, leftovers::any_runs_elsewhere, logging::NOTICE,
+    resources::is_in_dapr_home, settings::node::ComponentsMode,
 };
 use outrigger_command::failure::Failure;
 use outrigger_coordination::RegistryError;
@@ -156,8 +156,14 @@ pub(crate) async fn record_external(
     occasion: Occasion,
 ) -> Result<(), Failure> {
     for component in components {
-        let Ok(space) = node.engines.space(Backend::Engine) else { break };
-        Box::pin(record_one(node, &space, component, occasion)).await?;
+        match node.engines.space(Backend::Engine) {
+            Ok(space) => Box::pin(record_one(node, &space, component, occasion)).await?,
+            // The process that holds the folder may be paused, and would go on with the embedded store.
+            Err(failure) if failure.code() == FOLDER_HELD && may_be_move(component) => {
+                return Err(failure);
+            }
+            Err(_) => {}
+        }
     }
     Ok(())
 }
@@ -169,7 +175,6 @@ async fn record_one(
     occasion: Occasion,
 ) -> Result<(), Failure> {
     let name = &component.head.name;
-    let may_be_move = asks_to_move(component) && backend::is_late_addition(&component.type_name);
     loop {
         let mut outcome = Box::pin(choose_external(space, component, false)).await;
         if matches!(occasion, Occasion::Start)
@@ -199,7 +204,7 @@ async fn record_one(
             Ok(Choice::Embedded) => return Err(not_moved(component)),
             Err(error) => error,
         };
-        if !may_be_move || matches!(error, TransactError::Commit(CommitError::Full(_))) {
+        if !may_be_move(component) || matches!(error, TransactError::Commit(CommitError::Full(_))) {
             // External components work without the store. The next start or reload tries again.
             tracing::warn!(%error, "cannot record in the store that {name} is served by an external system");
             return Ok(());
@@ -314,6 +319,10 @@ fn not_moved(component: &Component) -> Failure {
 
 fn asks_to_move(component: &Component) -> bool {
     backend::embedded_entry(component) == Some(false)
+}
+
+fn may_be_move(component: &Component) -> bool {
+    asks_to_move(component) && backend::is_late_addition(&component.type_name)
 }
 
 fn choice(is_external: bool) -> Choice {

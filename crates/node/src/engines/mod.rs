@@ -97,6 +97,8 @@ pub(crate) struct Held {
 
 type EngineSlot = Arc<Mutex<Held>>;
 
+/// The code of a data folder that another process holds, and does not share.
+pub(crate) const FOLDER_HELD: &str = "OUTR-0006";
 /// Total size limit of all in-memory components; beyond it, writes fail as on a full disk.
 const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
@@ -590,7 +592,7 @@ fn not_shared(folder: &Path, error: &ShareError) -> Failure {
             .help("all nodes need the same secret, and must reach each other at their --cluster addresses");
     }
     let what = format!("the data folder {} cannot be shared", folder.display());
-    Failure::new("OUTR-0006", Exit::Failed, what)
+    Failure::new(FOLDER_HELD, Exit::Failed, what)
         .at(format!("--data-dir {}", folder.display()))
         .why(error)
         .help(ELSEWHERE)
@@ -600,7 +602,7 @@ fn open_failure(folder: &Path, error: &OpenError) -> Failure {
     let folder = folder.display();
     let (code, what, help) = match error {
         OpenError::InUse { .. } => (
-            "OUTR-0006",
+            FOLDER_HELD,
             "is held by a process that does not answer",
             "runtimes share a folder as long as the one that holds it answers: if it is stopped, resume it; if it hangs, end it",
         ),
