@@ -193,9 +193,6 @@ func (m *mqtt) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, h
 	if err != nil {
 		return err
 	}
-	if kitstrings.IsTruthy(request.Metadata["identifyRetained"]) {
-		handle = identifyRetained(handle)
-	}
 	session.route(filter, mqttSubscription{ctx: ctx, handle: handle})
 	if m.settings.CleanSession || kitstrings.IsTruthy(request.Metadata["unsubscribeOnClose"]) {
 		context.AfterFunc(ctx, func() { session.client.Unsubscribe(filter) })
@@ -210,20 +207,6 @@ func (m *mqtt) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, h
 	// The shared session may have read the topic until now. It stops second, so that no message falls between the two.
 	m.shared.route(filter, mqttSubscription{ctx: ctx, handle: handle, hasMoved: true})
 	return await(ctx, m.shared.client.Unsubscribe(filter))
-}
-
-// identifyRetained gives all copies of a retained message the same id, which applies unless the message has its own.
-// They cannot be dropped instead, because a session does not know whether it has had the message before.
-func identifyRetained(handle pubsub.Handler) pubsub.Handler {
-	return func(ctx context.Context, message *pubsub.NewMessage) error {
-		if message.Metadata["retained"] != "true" {
-			return handle(ctx, message)
-		}
-		identified := *message
-		identified.Metadata = maps.Clone(message.Metadata)
-		identified.Metadata["ce_id"] = fmt.Sprintf("retained-%x", sha256.Sum256(message.Data))
-		return handle(ctx, &identified)
-	}
 }
 
 // sessionOf returns the session that reads filter. Calls do not overlap, because those of Subscribe do not.

@@ -194,32 +194,3 @@ fn the_group_of_a_trigger_that_cannot_subscribe_keeps_its_events() -> Result<()>
     drop(app.wait_for("/on/ship", 1));
     Ok(())
 }
-
-#[test]
-#[ignore = "needs the companion"]
-fn the_copies_of_a_retained_message_start_one_saga() -> Result<()> {
-    const TOPICS: [&str; 2] = ["one", "two"];
-    for entries in [&[][..], &[SESSION_PER_TOPIC]] {
-        let server = System::mosquitto()?;
-        let (_app, mut publisher) = start(&server, &[], entries)?;
-        for topic in TOPICS {
-            let path = format!(
-                "/v1.0/publish/pubsub/{topic}?metadata.retain=true&metadata.rawPayload=true"
-            );
-            post(&publisher, &path, &json!("retained"))?;
-        }
-        publisher.stop()?;
-        let (app, mut first) = start_with_triggers(&server, &[], entries, &TOPICS)?;
-        drop(app.wait_for("/on/ship", TOPICS.len()));
-        first.stop()?;
-        let files = [server.component("pubsub", "pubsub.mqtt3", entries), saga(&TOPICS)];
-        let mut node = sidecar(&files)?.app_port(app.port).data(&first.data).ready()?;
-        for topic in TOPICS {
-            post(&node, &format!("/v1.0/publish/pubsub/{topic}"), &json!("new"))?;
-        }
-        drop(app.wait_for("/on/ship", 2 * TOPICS.len()));
-        node.stop()?;
-        assert_eq!(app.bodies("/on/ship"), ["retained", "retained", "new", "new"]);
-    }
-    Ok(())
-}

@@ -14,11 +14,6 @@ use tonic::Code;
 /// How long the request waits for the group's events to be discarded.
 const DELETED_WITHIN: Duration = Duration::from_secs(20);
 
-/// Whether `group` is that of a trigger or of a saga's replies, on a broker with sessions. `link` is that of the app's own group.
-pub(super) fn is_saga_session(link: &Link, group: &str) -> bool {
-    link.client_id().is_some_and(|own| group.starts_with(&format!("{own}--")))
-}
-
 /// Deletes `group`'s subscription to `topic`, and its events. `link` is that of the app's own group.
 pub(super) async fn delete(
     link: &Arc<Link>,
@@ -27,7 +22,7 @@ pub(super) async fn delete(
 ) -> Result<(), DeleteGroupError> {
     let own = link.client_id().ok_or(DeleteGroupError::Unsupported)?;
     // Connecting with another app's client id would take its session. What the app itself wants is unknown while it is down.
-    if !is_saga_session(link, group) {
+    if !group.starts_with(&format!("{own}--")) {
         return Err(DeleteGroupError::Invalid(format!(
             "only the groups of triggers can be deleted, which begin with {own}--; for a subscription or a pull, add the topic to the setting discardTopics"
         )));

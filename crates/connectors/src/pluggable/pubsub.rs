@@ -214,11 +214,7 @@ impl ExternalBroker for PluggableBroker {
             let link = self.link.for_group(group);
             let channel = link.ready().await.map_err(SubscribeError::External)?;
             let (acks, waiting) = mpsc::channel(ACKS_MAX);
-            let mut topic = pb::Topic { name: topic.to_owned(), metadata: self.metadata.clone() };
-            // MQTT repeats a retained message at each start. Without an id, each copy would start a saga.
-            if groups::is_saga_session(&self.link, group) {
-                topic.metadata.insert("identifyRetained".to_owned(), "true".to_owned());
-            }
+            let topic = pb::Topic { name: topic.to_owned(), metadata: self.metadata.clone() };
             let first = pb::PullMessagesRequest { topic: Some(topic), ..Default::default() };
             let ack_stream = stream::unfold(waiting, |mut waiting| async move {
                 Some((waiting.recv().await?, waiting))
