@@ -34,7 +34,7 @@ func TestDataKeepsItsMeaning(t *testing.T) {
 func TestSQLArgumentsKeepTheirDigits(t *testing.T) {
 	got, err := sqlArguments(`[7, 0.1, 19.989999999999998, 900719925474099.12, 1234567890123456, -9007199254740993, 18446744073709551615, 12345678901234567.89, "a", null]`)
 	check(t, err)
-	want := []any{7.0, 0.1, 19.99, "900719925474099.12", uint64(1234567890123456), int64(-9007199254740993), uint64(18446744073709551615), "12345678901234567.89", "a", nil}
+	want := []any{7.0, 0.1, 19.99, "900719925474099.12", int64(1234567890123456), int64(-9007199254740993), uint64(18446744073709551615), "12345678901234567.89", "a", nil}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %#v", got)
 	}

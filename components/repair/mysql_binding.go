@@ -154,10 +154,11 @@ func sqlArguments(params string) ([]any, error) {
 
 // sqlNumber keeps a number a double, as in Dapr, if that is exact: the type of a parameter decides the type of a result.
 func sqlNumber(written json.Number) any {
-	if integer, err := strconv.ParseUint(written.String(), 10, 64); err == nil && integer >= largeInteger {
+	// Signed if possible, because MySQL refuses a negative difference if one operand is unsigned.
+	if integer, err := written.Int64(); err == nil && (integer >= largeInteger || integer <= -largeInteger) {
 		return integer
 	}
-	if integer, err := written.Int64(); err == nil && integer <= -largeInteger {
+	if integer, err := strconv.ParseUint(written.String(), 10, 64); err == nil && integer > math.MaxInt64 {
 		return integer
 	}
 	if exact, err := protocol.DecodeExactly([]byte(written), nil); err == nil {
