@@ -180,7 +180,7 @@ const OURS: &[Code] = &[
         "OUTR-0029",
         "the store has failed",
         "While the runtime ran, the disk refused to write or to flush: it is full, broken, or gone. Nothing can be acknowledged any more, so the runtime ends, with exit code 74. Everything acknowledged before is on the disk. Runtimes that share the folder take over if the disk lets them, else they end in the same way. So does a runtime whose store returns as an older copy of itself, and one that still uses the embedded store for a component that has moved to its external system.",
-        "Check the disk (`dmesg`, `df`), make room, then start again. After the move of a component, only start again. Writes in flight at the failure may or may not have been applied: retry them with the same etag or id.",
+        "Check the disk (`dmesg`, `df`), make room, then start again. After the move of a component, repeat `outrigger state copy` for each state store instead. Writes in flight at the failure may or may not have been applied: retry them with the same etag or id.",
     ),
     page(
         "OUTR-0030",

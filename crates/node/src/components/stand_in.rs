@@ -16,7 +16,7 @@ use crate::{
     Node, engines::FOLDER_HELD, leftovers::any_runs_elsewhere, logging::NOTICE,
     resources::is_in_dapr_home, settings::node::ComponentsMode,
 };
-use outrigger_command::failure::Failure;
+use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::RegistryError;
 use outrigger_events::is_broker_used;
 use outrigger_kernel::Deadline;
@@ -158,8 +158,8 @@ pub(crate) async fn record_external(
     for component in components {
         match node.engines.space(Backend::Engine) {
             Ok(space) => Box::pin(record_one(node, &space, component, occasion)).await?,
-            // The process that holds the folder may be paused, and would go on with the embedded store.
-            Err(failure) if failure.code() == FOLDER_HELD && may_be_move(component) => {
+            // Without a record, the store's other runtimes would go on with the embedded store.
+            Err(failure) if is_out_of_reach(&failure) && may_be_move(component) => {
                 return Err(failure);
             }
             Err(_) => {}
@@ -319,6 +319,11 @@ fn not_moved(component: &Component) -> Failure {
 
 fn asks_to_move(component: &Component) -> bool {
     backend::embedded_entry(component) == Some(false)
+}
+
+/// Whether a store that cannot be opened may be in use by others.
+fn is_out_of_reach(failure: &Failure) -> bool {
+    failure.code() == FOLDER_HELD || matches!(failure.exit(), Exit::Unavailable)
 }
 
 fn may_be_move(component: &Component) -> bool {
