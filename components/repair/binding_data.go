@@ -14,7 +14,7 @@ import (
 	"outrigger.dev/outrigger.git/components/protocol"
 )
 
-// A dataRule returns a request's data in a form that the binding does not damage, or refuses it.
+// A dataRule returns a request's data in a form that the binding does not damage.
 type dataRule func(data []byte) ([]byte, error)
 
 type ruledBinding struct {
