@@ -7,9 +7,11 @@ import (
 	"context"
 	"encoding/json"
 	"strconv"
+	"unicode/utf8"
 
 	"github.com/dapr/components-contrib/bindings"
 	"github.com/dapr/kit/logger"
+	"google.golang.org/grpc/codes"
 
 	"outrigger.dev/outrigger.git/components/protocol"
 )
@@ -38,9 +40,23 @@ func withData(rule dataRule) repair {
 	})
 }
 
+// onlyUTF8 is for services that take only text, so that other bytes would be replaced on the way.
+func onlyUTF8(rule dataRule) dataRule {
+	return func(data []byte) ([]byte, error) {
+		if !utf8.Valid(data) {
+			return nil, errNotText
+		}
+		return rule(data)
+	}
+}
+
 // asGoString is for bindings that read a JSON string as a literal of Go. Go lacks the escapes \/ and \ud83d\ude00, so they
 // would keep the quotes and backslashes of such a string.
 func asGoString(data []byte) ([]byte, error) {
+	// Such data is no JSON. If it happened to be in one of Go's quotes, it would be changed.
+	if !utf8.Valid(data) && bytes.ContainsAny(data[:1], "\"'`") {
+		return strconv.AppendQuote(nil, string(data)), nil
+	}
 	quote := []byte(`"`)
 	if !bytes.HasPrefix(data, quote) || !bytes.HasSuffix(data, quote) || !json.Valid(data) {
 		return data, nil
@@ -52,25 +68,17 @@ func asGoString(data []byte) ([]byte, error) {
 	return strconv.AppendQuote(nil, text.(string)), nil
 }
 
-// numberAsText is for bindings that pass data through a float64 if it is a single number.
-func numberAsText(data []byte) ([]byte, error) {
+// exactScalar is for bindings that decode data if it is a single JSON value: they round a number, and replace the bytes of a
+// string that are not UTF-8.
+func exactScalar(data []byte) ([]byte, error) {
+	if !utf8.Valid(data) && json.Unmarshal(data, new(string)) == nil {
+		return nil, protocol.Refuse(codes.InvalidArgument, "data in double quotes must be UTF-8; send other bytes as base64, with decodeBase64")
+	}
 	var number *float64
 	if json.Unmarshal(data, &number) != nil || number == nil {
 		return data, nil
 	}
 	return json.Marshal(string(data))
-}
-
-// messageAsText is for SNS, which would print a message that is no string in Go's notation, such as map[total:1.234567e+06].
-func messageAsText(data []byte) ([]byte, error) {
-	var request struct {
-		Message json.RawMessage
-		Subject json.RawMessage
-	}
-	if json.Unmarshal(data, &request) != nil || len(request.Message) == 0 || request.Message[0] == '"' {
-		return data, nil
-	}
-	return json.Marshal(map[string]any{"message": string(request.Message), "subject": request.Subject})
 }
 
 // decodeKeepingNumbers is like json.Unmarshal, but a number in an interface stays a json.Number. It reports whether it succeeded.

@@ -2,6 +2,7 @@ package repair
 
 import (
 	"context"
+	"encoding/json"
 	"reflect"
 	"testing"
 
@@ -18,15 +19,54 @@ func TestDataKeepsItsMeaning(t *testing.T) {
 		{asGoString, `"\ud800"`, `"\ud800"`},
 		{asGoString, `"a","b"`, `"a","b"`},
 		{asGoString, `plain`, `plain`},
-		{numberAsText, "12345678901234567890.10\n", `"12345678901234567890.10\n"`},
-		{numberAsText, `null`, `null`},
-		{numberAsText, `"7"`, `"7"`},
-		{messageAsText, `{"message":{"total":9007199254740993},"subject":"s"}`, `{"message":"{\"total\":9007199254740993}","subject":"s"}`},
-		{messageAsText, `{"message":"text"}`, `{"message":"text"}`},
+		{exactScalar, "12345678901234567890.10\n", `"12345678901234567890.10\n"`},
+		{exactScalar, `null`, `null`},
+		{exactScalar, `"7"`, `"7"`},
+		{exactScalar, "caf\xe9", "caf\xe9"},
+		{asGoString, "\"caf\xe9\"", `"\"caf\xe9\""`},
+		{asGoString, "caf\xe9", "caf\xe9"},
 		{alwaysGoString, `plain`, `"plain"`},
 	} {
 		if got, err := it.rule([]byte(it.given)); err != nil || string(got) != it.want {
 			t.Errorf("%s became %s (%v), want %s", it.given, got, err, it.want)
+		}
+	}
+}
+
+func TestAStringThatWouldLoseBytesIsRefused(t *testing.T) {
+	for _, rule := range []dataRule{exactScalar, onlyUTF8(asGoString)} {
+		if got, err := rule([]byte("\"caf\xe9\"")); err == nil {
+			t.Errorf("it became %s", got)
+		}
+	}
+}
+
+func TestOnlyInvalidBytesCountAsReplaced(t *testing.T) {
+	for object, want := range map[string]bool{"caf\xe9": true, "\\\xff": true, "café \ufffd": false, `\ufffd`: false} {
+		quoted, err := json.Marshal(object)
+		check(t, err)
+		if hasReplacedBytes(quoted) != want {
+			t.Errorf("for %s, want %v", quoted, want)
+		}
+	}
+}
+
+func TestANotificationHasOnlyWhatWasSent(t *testing.T) {
+	for given, want := range map[string][2]*string{
+		`{"message":"a\/b","subject":"s"}`:                         {new("a/b"), new("s")},
+		`{"message":{"total":9007199254740993},"subject":1234567}`: {new(`{"total":9007199254740993}`), new("1234567")},
+		`{"message":"text"}`:                                       {new("text"), nil},
+		`{"Message":"text","subject":null}`:                        {new("text"), nil},
+	} {
+		got, err := snsNotification([]byte(given))
+		check(t, err)
+		if !reflect.DeepEqual([2]*string{got.Message, got.Subject}, want) {
+			t.Errorf("%s became %+v", given, got)
+		}
+	}
+	for _, given := range []string{`{"order":7}`, `{"message":null}`, `"text"`, ``, "{\"message\":\"caf\xe9\"}"} {
+		if _, err := snsNotification([]byte(given)); err == nil {
+			t.Errorf("accepted %s", given)
 		}
 	}
 }

@@ -38,11 +38,11 @@ var snsDefaults = map[string]string{
 	"concurrencyLimit": "100",
 }
 
-type sns struct{ pubsub.PubSub }
+type snsBroker struct{ pubsub.PubSub }
 
-func newSNS(broker pubsub.PubSub, _ logger.Logger) pubsub.PubSub { return sns{broker} }
+func newSNS(broker pubsub.PubSub, _ logger.Logger) pubsub.PubSub { return snsBroker{broker} }
 
-func (s sns) Init(ctx context.Context, settings pubsub.Metadata) error {
+func (s snsBroker) Init(ctx context.Context, settings pubsub.Metadata) error {
 	for name, value := range snsDefaults {
 		if _, isSet := settings.GetProperty(name); !isSet {
 			settings.Properties[name] = value
@@ -72,7 +72,7 @@ func finishDeletes(
 
 // Subscribe leaves the copies of a message in the queue. SQS sends one after each visibility timeout for as long as the
 // runtime retries, and they would take up all of concurrencyLimit.
-func (s sns) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, handle pubsub.Handler) error {
+func (s snsBroker) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, handle pubsub.Handler) error {
 	var arrivals sync.Map // Of the messages in flight, by their hashes. The component passes on no id.
 	return s.PubSub.Subscribe(ctx, request, func(ctx context.Context, message *pubsub.NewMessage) error {
 		hash := sha256.Sum256(message.Data)
@@ -86,7 +86,7 @@ func (s sns) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, han
 	})
 }
 
-func (s sns) Publish(ctx context.Context, request *pubsub.PublishRequest) error {
+func (s snsBroker) Publish(ctx context.Context, request *pubsub.PublishRequest) error {
 	if !utf8.Valid(request.Data) {
 		return errNotText
 	}

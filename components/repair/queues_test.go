@@ -22,7 +22,7 @@ func TestACopyOfAMessageInFlightStaysInSQS(t *testing.T) {
 	broker := &heldBroker{}
 	deliver := func(text string) error { return broker.handle(t.Context(), &pubsub.NewMessage{Data: []byte(text)}) }
 	isFirst := true
-	check(t, sns{broker}.Subscribe(t.Context(), pubsub.SubscribeRequest{}, func(context.Context, *pubsub.NewMessage) error {
+	check(t, snsBroker{broker}.Subscribe(t.Context(), pubsub.SubscribeRequest{}, func(context.Context, *pubsub.NewMessage) error {
 		if !isFirst {
 			return nil
 		}

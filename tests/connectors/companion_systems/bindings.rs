@@ -118,6 +118,13 @@ fn aws_keeps_files_and_items_and_carries_events() -> Result<()> {
     assert_eq!(http::send(moto.port, "PUT", "/files", &[], b"")?.status, 200);
     let bucket = [("bucket", "files"), ("forcePathStyle", "true")];
     keeps_files(moto.component("tried", "bindings.aws.s3", &bucket), &json!({"key": "a"}))?;
+    let node = sidecar(&[moto.component("tried", "bindings.aws.s3", &bucket)])?.ready()?;
+    invoke(&node, "create", &json!("/w=="), &json!({"key": "binary", "decodeBase64": "true"}))?;
+    invoke(&node, "create", &json!("café"), &json!({"key": "text"}))?;
+    let both = json!({"items": [{"key": "binary"}, {"key": "text"}]});
+    let found = invoke(&node, "bulkGet", &both, &json!({}))?.json();
+    assert!(found[0]["error"].is_string() && found[0]["data"].is_null(), "{found}");
+    assert_eq!(found[1], json!({"key": "text", "data": "café"}));
 
     let queue = json!({"QueueName": "orders", "Attributes": {"VisibilityTimeout": "2"}});
     moto.aws("sqs", "AmazonSQS.CreateQueue", &queue)?;
@@ -132,6 +139,28 @@ fn aws_keeps_files_and_items_and_carries_events() -> Result<()> {
     )?;
     let found = moto.aws("dynamodb", "DynamoDB_20120810.Scan", &json!({"TableName": "tests"}))?;
     assert_eq!(found["Items"], json!([{"key": {"S": "a"}, "ticks": {"N": "639030528000000001"}}]));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs the companion"]
+fn a_notification_without_a_subject_arrives_without_one() -> Result<()> {
+    const ARN_SUFFIX: &str = "us-east-1:123456789012:orders";
+    let moto = System::moto()?;
+    let queue = moto.aws("sqs", "AmazonSQS.CreateQueue", &json!({"QueueName": "orders"}))?;
+    let topic = format!("arn:aws:sns:{ARN_SUFFIX}");
+    moto.aws_form("sns", "Action=CreateTopic&Name=orders")?;
+    let target = format!("Protocol=sqs&Endpoint=arn:aws:sqs:{ARN_SUFFIX}");
+    moto.aws_form("sns", &format!("Action=Subscribe&TopicArn={topic}&{target}"))?;
+    let file = moto.component("tried", "bindings.aws.sns", &[("topicArn", &topic)]);
+    let node = sidecar(&[file])?.ready()?;
+
+    let refusal = invoke(&node, "create", &json!({"order": 7}), &json!({})).unwrap_err();
+    assert!(refusal.to_string().contains("must be a JSON object with"), "{refusal}");
+    invoke(&node, "create", &json!({"message": {"order": 7}}), &json!({}))?;
+    let received = moto.aws("sqs", "AmazonSQS.ReceiveMessage", &queue)?;
+    let body: Value = serde_json::from_str(received["Messages"][0]["Body"].as_str().unwrap())?;
+    assert_eq!((&body["Message"], &body["Subject"]), (&json!(r#"{"order":7}"#), &Value::Null));
     Ok(())
 }
 

@@ -165,19 +165,33 @@ impl System {
     /// # Errors
     /// When it fails.
     pub fn aws(&self, service: &str, target: &str, request: &Value) -> Result<Value> {
+        let headers = [("content-type", "application/x-amz-json-1.0"), ("x-amz-target", target)];
+        Ok(self.call_aws(service, &headers, &request.to_string())?.json())
+    }
+
+    /// Calls an operation of a service of moto that takes forms, such as SNS.
+    ///
+    /// # Errors
+    /// When it fails.
+    pub fn aws_form(&self, service: &str, form: &str) -> Result<()> {
+        let headers = [("content-type", "application/x-www-form-urlencoded")];
+        self.call_aws(service, &headers, form).map(drop)
+    }
+
+    fn call_aws(
+        &self,
+        service: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> Result<http::Response> {
         // moto takes the service from the signature, which it does not check.
         let signature = format!(
             "AWS4-HMAC-SHA256 Credential=tests/20260101/us-east-1/{service}/aws4_request, Signature=0"
         );
-        let headers = [
-            ("authorization", signature.as_str()),
-            ("content-type", "application/x-amz-json-1.0"),
-            ("x-amz-target", target),
-        ];
-        let response =
-            http::send(self.port, "POST", "/", &headers, request.to_string().as_bytes())?;
-        ensure!(response.status == 200, "{target}: {}", response.text());
-        Ok(response.json())
+        let headers = [headers, &[("authorization", signature.as_str())]].concat();
+        let response = http::send(self.port, "POST", "/", &headers, body.as_bytes())?;
+        ensure!(response.status == 200, "{service} {body}: {}", response.text());
+        Ok(response)
     }
 
     fn start(
