@@ -157,6 +157,19 @@ fn deleting_the_group_of_a_removed_trigger_frees_the_others_and_spares_the_app()
 
 #[test]
 #[ignore = "needs the companion"]
+fn a_trigger_that_is_named_like_the_replies_counts_as_subscribed() -> Result<()> {
+    let server = System::mosquitto()?;
+    let named =
+        saga(&["new"]).replace(r#""topic":"new""#, r#""topic":"new","name":"saga-replies""#);
+    let node = sidecar(&[server.component("pubsub", "pubsub.mqtt3", &[]), named])?.ready()?;
+    eventually("the answer of the broker", || {
+        (delete_group(&node, "old", "shop--removed--saga-replies").ok()? == 404).then_some(())
+    });
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs the companion"]
 fn a_removed_saga_whose_groups_were_deleted_returns_without_old_events() -> Result<()> {
     const TOPICS: [&str; 2] = ["one", "two"];
     // In a shared session, the events of the second topic stand in the way of the first deletion.

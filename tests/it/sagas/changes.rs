@@ -218,3 +218,26 @@ fn a_second_trigger_is_refused_if_kafka_would_put_it_into_the_group_of_the_first
     }
     Ok(())
 }
+
+#[test]
+fn a_trigger_is_refused_if_its_name_would_put_it_into_the_group_of_replies() -> Result<()> {
+    let data = Folder::new("reply-group")?;
+    let runtime = |files: &[String]| {
+        let start = Start::sidecar("shop").data(data.path()).components();
+        start.resource("sagas.yaml", &files.join("\n---\n"))
+    };
+    let asking = |reply_topic: &str| {
+        let step = format!(
+            "{{name: ask, publish: {{pubsub: pubsub, topic: asked, replyTopic: {reply_topic}}}}}"
+        );
+        document("Saga", "ask", &format!(" {{steps: [{step}]}}"))
+    };
+    runtime(&[triggered("saga-replies", "true"), asking("answers")]).ready()?.stop()?;
+    // A renamed saga keeps the groups of its first name.
+    for name in ["saga-replies", "renamed"] {
+        let mut refused = runtime(&[triggered(name, "true"), asking("orders")]).launch()?;
+        assert!(!refused.wait(wait::SOON)?.success());
+        assert!(refused.log().contains("give the trigger another `name`"), "{}", refused.log());
+    }
+    Ok(())
+}

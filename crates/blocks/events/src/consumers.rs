@@ -158,6 +158,11 @@ pub trait Consumer: Send + Sync + 'static {
     fn record_expired(&self, _data: &Bytes) -> bool {
         false
     }
+
+    /// Whether its messages start sagas or workflows.
+    fn is_trigger(&self) -> bool {
+        false
+    }
 }
 
 /// Delivers `batch` up to the message that could not be prepared, given as its index and verdict. Later messages are released,

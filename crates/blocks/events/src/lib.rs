@@ -153,7 +153,7 @@ pub use relay::{Cipher, CipherError, OutboxQueues, Relay, StoredIn, forward};
 pub use replay::{GroupError, Place, Replayed};
 pub use stats::{DispatchStats, GroupStats, TopicStats};
 pub use subscription::{
-    Batch, Left, REPLY_GROUP, SubscribeOptions, SubscriptionHandle, TAIL_GROUP,
+    Batch, Left, REPLY_GROUP, SubscribeOptions, SubscriptionHandle, TAIL_GROUP, reply_group_in,
 };
 pub use survey::is_broker_used;
 pub use tables::{id as message_id, parse_id as parse_message_id};

@@ -166,20 +166,15 @@ impl Sagas {
     async fn follow_definitions(self) {
         let Shared { space, workflows, reply_topics, .. } = &*self.0;
         let range = DEFINITIONS.range(&(workflows.app().to_owned(),));
-        let (mut changes, mut is_working) = (space.watch(range.clone()), false);
+        let (mut changes, mut is_working) = (space.watch(range), false);
         loop {
-            let read = || async {
-                let snapshot = space.snapshot(Level::Linearizable).await?;
-                Scan::new(&*snapshot, &DEFINITIONS, range.clone()).rows().await
-            };
+            let read = || definition_rows(space, workflows.app());
             let rows = until_done(self.world(), "sagas", read).await;
             if !rows.is_empty() && !std::mem::replace(&mut is_working, true) {
                 workflows.extension(EXTENSION).expect_instances();
                 self.spawn(self.clone().work());
             }
-            let topics = rows.into_iter().flat_map(|row| row.value.reply_topics);
-            let topics = topics.map(|Destination { pubsub, topic }| TopicName { pubsub, topic });
-            reply_topics.send_replace(Some(topics.collect()));
+            reply_topics.send_replace(Some(reply_topics_of(rows)));
             changes.changed().await;
         }
     }
@@ -384,6 +379,19 @@ async fn store_definitions(
         };
         until_done(&**space.world(), "sagas", store).await;
     }
+}
+
+/// All definitions that `app` has stored, also those of earlier versions and deleted sagas.
+pub(crate) async fn definition_rows(space: &Space, app: &str) -> Result<Vec<Stored>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let range = DEFINITIONS.range(&(app.to_owned(),));
+    let rows = Scan::new(&*snapshot, &DEFINITIONS, range).rows().await?;
+    Ok(rows.into_iter().map(|row| row.value).collect())
+}
+
+pub(crate) fn reply_topics_of(definitions: Vec<Stored>) -> BTreeSet<TopicName> {
+    let topics = definitions.into_iter().flat_map(|it| it.reply_topics);
+    topics.map(|Destination { pubsub, topic }| TopicName { pubsub, topic }).collect()
 }
 
 pub(crate) async fn definition_row(

@@ -13,7 +13,7 @@ use crate::{
     AnyBroker, Broker, DeleteGroupError, GroupError, Place, StoreError, TAIL_GROUP, api::codes,
     survey, tables::Attempts,
 };
-use outrigger_kernel::World;
+use outrigger_kernel::{AppName, World};
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_resources::saga::Trigger;
 use outrigger_server::{
@@ -264,8 +264,9 @@ async fn delete_group(
         // Only the groups of the app's triggers can be named, and its scopes may no longer allow the topic.
         AnyBroker::External(external) if external.broker.deletes_groups() => {
             let declared = trigger_topics(x.host, &pubsub);
-            external.check_triggers(declared, &component.consumer_group).map_err(not_deleted)?;
-            external.delete_group(&topic, &group).await.map_err(not_deleted)?;
+            external.check_triggers(declared).map_err(not_deleted)?;
+            let app = AppName::new(&x.host.namespace, &x.host.app_id);
+            external.delete_group(app, &topic, &group).await.map_err(not_deleted)?;
         }
         _ => {
             let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;

@@ -1,7 +1,8 @@
 //! Deleting a consumer group at an operator's request, for a broker that has no tools of its own for that.
 
 use super::{External, held::HeldState};
-use crate::{REPLY_GROUP, publish::check_name};
+use crate::{publish::check_name, reply_group_in};
+use outrigger_kernel::AppName;
 
 /// Why an operator's deletion of a group has not succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,18 +38,13 @@ pub enum DeleteGroupError {
 impl External {
     /// Fails while a trigger is not being read, because its waiting events would look abandoned. `declared` has the topic of
     /// each trigger.
-    pub(crate) fn check_triggers(
-        &self,
-        declared: Vec<String>,
-        app_group: &str,
-    ) -> Result<(), DeleteGroupError> {
-        let prefix = format!("{app_group}--");
+    pub(crate) fn check_triggers(&self, declared: Vec<String>) -> Result<(), DeleteGroupError> {
         let mut read = self.held.select(|held| {
-            let options = &held.subscriber.options;
+            let subscriber = &held.subscriber;
             let is_reading =
                 matches!(&held.state, HeldState::Reading(reader) if reader.strong_count() > 0);
-            let is_trigger = options.group.starts_with(&prefix) && !reads_replies(&options.group);
-            (is_reading && is_trigger).then(|| options.topic.clone())
+            (is_reading && subscriber.consumer.is_trigger())
+                .then(|| subscriber.options.topic.clone())
         });
         for topic in declared {
             let index = read.iter().position(|it| *it == topic);
@@ -59,6 +55,7 @@ impl External {
 
     pub(crate) async fn delete_group(
         &self,
+        app: AppName<'_>,
         topic: &str,
         group: &str,
     ) -> Result<(), DeleteGroupError> {
@@ -66,7 +63,7 @@ impl External {
             .and(check_name("group", group))
             .map_err(|why| DeleteGroupError::Invalid(why.to_string()))?;
         // Running instances of a saga's earlier version may await replies on a topic that no file names any more.
-        if reads_replies(group) {
+        if reads_replies(app, group) {
             return Err(DeleteGroupError::Invalid(format!(
                 "{group} reads replies that running sagas may await; only the groups of triggers can be deleted"
             )));
@@ -83,6 +80,8 @@ impl External {
     }
 }
 
-fn reads_replies(group: &str) -> bool {
-    group.rsplit_once("--").is_some_and(|(_, last)| last == REPLY_GROUP)
+/// Whether `group` is that of the replies to the sagas of `app`, with any `consumerID` or none.
+fn reads_replies(app: AppName<'_>, group: &str) -> bool {
+    let replies = format!("--{}--{}", app.id(), reply_group_in(app.namespace()));
+    format!("--{group}").ends_with(&replies)
 }

@@ -2,6 +2,7 @@
 //!
 //! A renamed saga normally keeps its first name, and with it its consumer groups (`first_names.rs`). What is left are new names
 //! that get groups of their own although they have the steps of a removed saga, and former names that are loaded beside the new.
+//! A first name can also put a trigger into the group of replies.
 
 use super::{
     duties::trigger_suffix,
@@ -10,11 +11,11 @@ use super::{
 use crate::{
     EXTENSION,
     block::Store,
-    engine::{definition_row, encode_definition},
+    engine::{definition_row, definition_rows, encode_definition, reply_topics_of},
     tables::Names,
 };
-use outrigger_events::{AnyBroker, api::PubsubComponent};
-use outrigger_kernel::Wall;
+use outrigger_events::{AnyBroker, api::PubsubComponent, reply_group_in};
+use outrigger_kernel::{AppName, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_resources::saga::{Definition, Trigger};
 use outrigger_server::{Components, Host};
@@ -29,7 +30,8 @@ const CAUGHT_UP: Wall = Wall(u64::MAX);
 const QUIET_AFTER: Duration = Duration::from_secs(600);
 /// How many of an app's newest instances are examined for that.
 const INSTANCES_EXAMINED: usize = 256;
-/// How documents contradict the renames that the store has recorded.
+
+/// How documents contradict the names that the store has recorded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Conflict {
@@ -43,6 +45,11 @@ pub enum Conflict {
         "{1} has other consumer groups than {0}, so it would skip or repeat events: rename {0} to a name that has never run; only if {1} is the name that runs now, take {0} out of `renamed`"
     )]
     Unhonoured(String, String),
+    /// A trigger of the saga or workflow has the consumer group that reads replies on the topic.
+    #[error(
+        "a trigger of {0} has the consumer group of the replies to sagas, so each would get only a part of the events of {1}: give the trigger another `name`"
+    )]
+    InReplyGroup(String, String),
 }
 
 /// A trigger whose saga had another name when it was last loaded, and whose former consumer group may still exist.
@@ -144,6 +151,9 @@ pub async fn find_conflict(
     components: &Components,
 ) -> Result<Option<Conflict>, StoreFault> {
     let Some(names) = preview(space, app, components).await? else { return Ok(None) };
+    if let Some(conflict) = find_in_reply_group(space, app, components, &names).await? {
+        return Ok(Some(conflict));
+    }
     let documents = &components.workflows;
     Ok(documents.iter().find_map(|document| {
         let name = document.head.name.clone();
@@ -154,6 +164,31 @@ pub async fn find_conflict(
             .unhonoured(document, documents)
             .map(|former| Conflict::Unhonoured(former.to_owned(), name))
     }))
+}
+
+async fn find_in_reply_group(
+    space: &Space,
+    app: &str,
+    components: &Components,
+    names: &Names,
+) -> Result<Option<Conflict>, StoreFault> {
+    let reply_group = reply_group_in(AppName::from_storage_name(app).namespace());
+    for document in &components.workflows {
+        let name = &document.head.name;
+        for (own_name, trigger) in &document.triggers {
+            let Trigger::Topic { topic, .. } = trigger else { continue };
+            if format!("{}{}", names.first(name), trigger_suffix(own_name)) != reply_group {
+                continue;
+            }
+            let mut reply_topics = reply_topics_of(definition_rows(space, app).await?);
+            let sagas = components.workflows.iter().flat_map(|it| &it.saga);
+            reply_topics.extend(sagas.flat_map(Definition::reply_topics));
+            if reply_topics.contains(topic) {
+                return Ok(Some(Conflict::InReplyGroup(name.clone(), topic.topic.clone())));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Whether the saga `name` is known to have started no instance lately. `app` is the app's name in the store.

@@ -9,11 +9,11 @@ use crate::{EXTENSION, engine::short_hash, tables::Names};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
-    AnyBroker, Consumer, Delivery, EventIdentity, REPLY_GROUP, SubscribeOptions,
-    SubscriptionHandle, Verdict,
+    AnyBroker, Consumer, Delivery, EventIdentity, SubscribeOptions, SubscriptionHandle, Verdict,
     api::{GroupConflict, HandledBy, PubsubComponent, ReservedTopics, in_process, retry_policy},
+    reply_group_in,
 };
-use outrigger_kernel::{BoxFuture, Wall, non_default_namespace};
+use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_resources::{
     json::{Json, without_bom},
     saga::{TopicName, Trigger},
@@ -52,11 +52,7 @@ pub(super) fn is_group_of(group: &str, stable_name: &str) -> bool {
 /// Subscribes until the duty stops: again when the broker changes, or the subscription ends.
 pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let (topic, purpose, dead_letter_topic) = match duty {
-        // The app of the same id in another namespace would take a share of the replies.
-        Duty::Replies(topic) => match non_default_namespace(&host.namespace) {
-            None => (topic, REPLY_GROUP.to_owned(), None),
-            Some(namespace) => (topic, format!("{namespace}--{REPLY_GROUP}"), None),
-        },
+        Duty::Replies(topic) => (topic, reply_group_in(&host.namespace), None),
         Duty::Trigger { name, suffix, trigger, .. } => {
             let Trigger::Topic { topic, dead_letter_topic, .. } = &**trigger else { return };
             (topic, Duties::first_name(host, name) + suffix, dead_letter_topic.clone())
@@ -194,6 +190,10 @@ struct Reader {
 }
 
 impl Consumer for Reader {
+    fn is_trigger(&self) -> bool {
+        matches!(self.duty, Duty::Trigger { .. })
+    }
+
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(join_all(batch.into_iter().map(async |delivery| {
             let event = event_of(&delivery);

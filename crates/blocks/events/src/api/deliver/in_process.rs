@@ -58,6 +58,10 @@ impl Consumer for InProcess {
         observed::undelivered(&target.metrics, (pubsub, topic), data, EXPIRED);
         true
     }
+
+    fn is_trigger(&self) -> bool {
+        self.0.transport.receiver.is_trigger()
+    }
 }
 
 struct Direct {
