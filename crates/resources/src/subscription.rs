@@ -134,7 +134,6 @@ fn misspelt_options(report: &mut Report, spec: &Fields<'_>) {
 }
 
 /// Whether a topic is a wildcard pattern, as some brokers have: `orders/#`, `orders/+/new`, `orders.*`.
-/// Whether `topic` is a wildcard pattern as some brokers have them.
 #[must_use]
 pub fn is_topic_pattern(topic: &str) -> bool {
     topic.ends_with('*') || topic.split(['/', '.']).any(|it| matches!(it, "*" | "#" | "+" | ">"))

@@ -5,7 +5,8 @@
 //!
 //! It is closed only if the component asks for a delay, or if the app's groups are temporary, so that a restart ends them. An app says
 //! what it subscribes to only once it listens, and a job that only publishes may never do so. So the store records whether the app
-//! has ever had a temporary group, and only such an app is waited for.
+//! has ever had a temporary group, and only such an app is waited for. The record outlasts a version without subscriptions, since a
+//! rollback would lose events without it. That version waits only until it listens.
 
 use crate::{AnyBroker, tables::SUBSCRIBED};
 use bytes::Bytes;
