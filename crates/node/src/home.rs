@@ -8,6 +8,7 @@ use crate::{
     pod_identity::PodIdentity,
     settings::node::{DataLocation, NodeSettings},
 };
+use bytes::Bytes;
 use outrigger_calls::{Border, CallGrant, Directory};
 use outrigger_command::Environment;
 use outrigger_kernel::{AppName, DEFAULT_NAMESPACE, Deadline, World, namespace_or_default, within};
@@ -83,6 +84,11 @@ impl Home {
         self.view.get_or_init(|| Prefixed::pending(&store)).space()
     }
 
+    /// What the keys of that part begin with. It is known once the part has been read.
+    pub(crate) fn prefix(&self) -> Bytes {
+        prefix_of(self.range.get().copied().unwrap_or(COMMON))
+    }
+
     pub(crate) async fn until_known(&self) -> Result<(), NamespaceError> {
         let mut placement = self.placement.subscribe();
         tokio::select! {
@@ -137,7 +143,7 @@ impl Home {
             self.placement.send_replace(placement);
             // Last, so that whoever has read from the view finds the placement known.
             if let Some(view) = self.view.get() {
-                view.set_prefix(prefix_of(self.range.get().copied().unwrap_or(COMMON)));
+                view.set_prefix(self.prefix());
             }
             Watch::any(&mut changes).await;
         }

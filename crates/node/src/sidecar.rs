@@ -558,11 +558,6 @@ impl Sidecar {
         join_all(BLOCKS.iter().map(|block| block.closed(&self.host))).await;
     }
 
-    /// Accepts no more requests, without waiting for anything.
-    pub(super) fn close_listeners(&self) {
-        self.stop.cancel();
-    }
-
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -22,6 +22,8 @@ use outrigger_state::{
     },
 };
 
+pub use components::last_copy::CopyForMove;
+
 /// A state store that is open.
 pub struct OpenStateStore {
     /// The store.

@@ -180,7 +180,7 @@ const OURS: &[Code] = &[
         "OUTR-0029",
         "the store has failed",
         "While the runtime ran, the disk refused to write or to flush: it is full, broken, or gone. Nothing can be acknowledged any more, so the runtime ends, with exit code 74. Everything acknowledged before is on the disk. Runtimes that share the folder take over if the disk lets them, else they end in the same way. So does a runtime whose store returns as an older copy of itself, and one that still uses the embedded store for a component that has moved to its external system.",
-        "Check the disk (`dmesg`, `df`), make room, then start again. After the move of a component, repeat `outrigger state copy` for each state store instead. Writes in flight at the failure may or may not have been applied: retry them with the same etag or id.",
+        "Check the disk (`dmesg`, `df`), make room, then start again. After the move of a component, start again with the same resource files as the other runtimes. Writes in flight at the failure may or may not have been applied: retry them with the same etag or id.",
     ),
     page(
         "OUTR-0030",
@@ -245,8 +245,8 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0040",
         "a start would leave work behind",
-        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed. Or a saga has been renamed, and its trigger would skip or repeat events.",
-        "Give the component's successor the entry adopts, as the message says, or start with the earlier files until the work is gone. For a saga, follow the steps under Renaming a saga in the manual. --allow-leftovers starts all the same.",
+        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed. Or a saga has been renamed, and its trigger would skip or repeat events. Or a state store that is leaving the embedded store has changed since it was copied.",
+        "Give the component's successor the entry adopts, as the message says, or start with the earlier files until the work is gone. For a saga, follow the steps under Renaming a saga in the manual. For a state store, repeat `outrigger state copy`. --allow-leftovers starts all the same.",
     ),
     page(
         "OUTR-0041",

@@ -85,6 +85,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 mod walk;
+mod watermark;
 
 pub use apply::{OPERATIONS_MAX, expiry};
 pub use block::StateBlock;
@@ -104,3 +105,4 @@ pub use read::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX};
 pub use store::{AnyStore, Item, Store};
 pub use stored_key::StoredKey;
 pub use walk::Walk;
+pub use watermark::Watermark;

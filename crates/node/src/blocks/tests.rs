@@ -27,7 +27,8 @@ fn names_of_metrics_are_lower_snake_case_and_unique() {
 #[test]
 fn no_table_number_belongs_to_two_blocks() {
     // Probes of the store, `coordination`, `identity` and the choice of stand-ins.
-    let mut taken: BTreeSet<u16> = (0..=0xff).chain(0x0300..=0x04ff).chain([0x1500]).collect();
+    let mut taken: BTreeSet<u16> =
+        (0..=0xff).chain(0x0300..=0x04ff).chain(0x1500..=0x1501).collect();
     for block in BLOCKS.descriptions() {
         assert!(
             block.tables.into_iter().flatten().all(|table| taken.insert(table)),

@@ -11,7 +11,7 @@ pub(crate) mod facilities;
 mod fixed_groups;
 pub(crate) mod gateway;
 pub(super) mod ineffective;
-mod moves;
+pub(crate) mod last_copy;
 pub(crate) mod pipelines;
 pub(crate) mod plugged;
 mod references;
@@ -282,7 +282,7 @@ impl Builder<'_> {
             self.unrecorded.push(component.clone());
         }
         if backend == Backend::Engine && matches!(choice, Some(Choice::Embedded)) {
-            self.watch_for_move(component)?;
+            self.fence(component);
         }
         Ok(None)
     }

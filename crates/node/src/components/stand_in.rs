@@ -4,34 +4,38 @@
 //! by then. A record changes in one direction only: to the external system, by the entry `embedded: "false"`. So a copy of
 //! that choice in the [data folder](super::served_externally) is never stale, and serves during an outage of the store.
 //! Only a start while no other app runs makes that move, because any of them could keep writing to the embedded store.
+//! One that is missed runs into the [fence](crate::engines::fence).
 //!
 //! A type that earlier releases served uses its server whenever that listens. Its record only prevents an empty stand-in.
 
 use super::{
     Builder,
     backend::{self, Choice},
-    listens,
+    last_copy, listens,
 };
 use crate::{
-    Node, engines::FOLDER_HELD, leftovers::any_runs_elsewhere, logging::NOTICE,
-    resources::is_in_dapr_home, settings::node::ComponentsMode,
+    Node,
+    engines::{
+        FOLDER_HELD,
+        fence::{IS_EXTERNAL, has_moved},
+    },
+    leftovers::any_runs_elsewhere,
+    logging::NOTICE,
+    resources::is_in_dapr_home,
+    settings::node::ComponentsMode,
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::RegistryError;
 use outrigger_events::is_broker_used;
 use outrigger_kernel::Deadline;
-use outrigger_keyspace::{CommitError, Level, Space, StoreFault, Table, TransactError};
+use outrigger_keyspace::{CommitError, Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::{
     Component,
     type_catalog::{self, Block, HostPort},
 };
 use outrigger_server::factory::{Backend, EMBEDDED, unusable};
 use outrigger_state::{GetError, Store};
-use outrigger_work::until_done;
 use std::{fmt::Display, time::Duration};
-
-/// By a component's name and type: whether its external system serves it.
-const IS_EXTERNAL: Table<(String, String), bool> = Table::new(0x1500);
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a registered runtime must be silent before a move goes ahead without it.
@@ -44,7 +48,7 @@ enum DataError {
     #[error(transparent)]
     State(#[from] GetError),
     #[error(transparent)]
-    Broker(#[from] StoreFault),
+    Store(#[from] StoreFault),
 }
 
 type RecordError = TransactError<DataError>;
@@ -73,6 +77,16 @@ impl Builder<'_> {
             return Ok(Some(Choice::External));
         }
         self.agree(component).await.map(Some)
+    }
+
+    /// Makes this process depend on the record that has chosen the embedded store for `component`, while that is in use.
+    pub(super) fn fence(&mut self, component: &Component) {
+        let engines = &self.node.engines;
+        let name = &component.head.name;
+        let record = [engines.home.prefix(), IS_EXTERNAL.key(&key(component))].concat();
+        let stand_in = engines.fence.add(name, record.into());
+        // Nothing looks it up here. The app's components only keep it alive.
+        self.assembly.built.insert(name.clone(), stand_in);
     }
 
     /// Whether the store has yet to learn that the external system serves `component`.
@@ -133,6 +147,16 @@ impl Builder<'_> {
             }
             wait_for_store(self.node, component, error).await;
         }
+    }
+}
+
+impl Node {
+    /// Waits until a component that this process serves from the embedded store has moved. Returns why the process has to end.
+    pub async fn until_component_moves(&self) -> Failure {
+        let name = self.engines.fence.until_moved().await;
+        Failure::new("OUTR-0029", Exit::StoreFailed, has_moved(name))
+            .why("it was served from the embedded store, which has refused this runtime since the move")
+            .help("start this runtime again, with the same resource files as the others")
     }
 }
 
@@ -197,10 +221,16 @@ async fn record_one(
             outcome = Box::pin(choose_external(space, component, is_alone)).await;
         }
         let error = match outcome {
-            Ok(Choice::External) => {
-                node.engines.served_externally().remember(&folder_line(component));
-                return Ok(());
-            }
+            Ok(Choice::External) => match Box::pin(last_copy::accept(node, space, component)).await
+            {
+                Ok(true) => {
+                    node.engines.served_externally().remember(&folder_line(component));
+                    return Ok(());
+                }
+                Ok(false) => return Err(last_copy::outdated(component)),
+                Err(fault @ StoreFault::Damaged(_)) => return Err(unusable(component, &fault)),
+                Err(fault) => RecordError::Refused(fault.into()),
+            },
             Ok(Choice::Embedded) => return Err(not_moved(component)),
             Err(error) => error,
         };
@@ -214,21 +244,6 @@ async fn record_one(
         }
         // After a move without a record, the nodes that start later would be refused.
         wait_for_store(node, component, error).await;
-    }
-}
-
-/// Returns once the external system is recorded for `component`.
-pub(super) async fn until_external(space: &Space, component: &Component) {
-    let key = &key(component);
-    let mut changes = space.watch(IS_EXTERNAL.range(key));
-    let read = || {
-        space.transact(deadline(space), |tx| async move {
-            tx.peek::<_, _, DataError>(&IS_EXTERNAL, key).await
-        })
-    };
-    let what = "reading where a component has its data";
-    while until_done(&**space.world(), what, read).await.0 != Some(true) {
-        changes.changed().await;
     }
 }
 
@@ -262,22 +277,33 @@ async fn choose_external(
     may_move: bool,
 ) -> Result<Choice, RecordError> {
     let choosing = space.transact(deadline(space), |tx| async move {
-        let key = key(component);
-        let recorded = tx.get::<_, _, DataError>(&IS_EXTERNAL, &key).await?;
-        let is_embedded = match recorded {
-            Some((is_external, _)) => !is_external,
-            None => {
-                backend::is_late_addition(&component.type_name)
-                    && has_data(space, component).await?
-            }
-        };
-        if is_embedded && !may_move {
+        if is_embedded_in(&tx, space, component).await? && !may_move {
             return Ok::<_, RecordError>(Choice::Embedded);
         }
-        tx.put(&IS_EXTERNAL, &key, &true, None);
+        tx.put(&IS_EXTERNAL, &key(component), &true, None);
         Ok(Choice::External)
     });
     Ok(choosing.await?.0)
+}
+
+/// Whether `component` needs a move to reach its external system.
+pub(super) async fn is_embedded(space: &Space, component: &Component) -> Result<bool, Failure> {
+    let lookup = space
+        .transact(deadline(space), |tx| async move { is_embedded_in(&tx, space, component).await });
+    Box::pin(lookup).await.map(|(found, _)| found).map_err(|error| unusable(component, &error))
+}
+
+async fn is_embedded_in(
+    tx: &Tx,
+    space: &Space,
+    component: &Component,
+) -> Result<bool, RecordError> {
+    Ok(match tx.get::<_, _, DataError>(&IS_EXTERNAL, &key(component)).await? {
+        Some((is_external, _)) => !is_external,
+        None => {
+            backend::is_late_addition(&component.type_name) && has_data(space, component).await?
+        }
+    })
 }
 
 /// A broker without waiting events counts too, since other instances may still subscribe there.
@@ -334,7 +360,7 @@ fn choice(is_external: bool) -> Choice {
     if is_external { Choice::External } else { Choice::Embedded }
 }
 
-fn key(component: &Component) -> (String, String) {
+pub(super) fn key(component: &Component) -> (String, String) {
     (component.head.name.clone(), component.type_name.to_ascii_lowercase())
 }
 

@@ -8,6 +8,7 @@
 mod database;
 #[cfg(feature = "postgres")]
 mod database_seal;
+pub(crate) mod fence;
 #[cfg(feature = "postgres")]
 mod giving_way;
 pub(crate) mod governed;
@@ -27,6 +28,7 @@ use crate::{
     },
     topic_tail,
 };
+use fence::MoveFence;
 use futures_util::future::join_all;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::SharedLimits;
@@ -74,8 +76,7 @@ pub(crate) struct Engines {
     peers: Option<Arc<PeerProcesses>>,
     limits: OnceLock<Arc<SharedLimits>>,
     served_externally: ServedExternally,
-    /// The name of a component that has left the embedded store while this process used it there.
-    pub(crate) moved: Arc<tokio::sync::SetOnce<String>>,
+    pub(crate) fence: Arc<MoveFence>,
 }
 
 /// The engine of the data folder.
@@ -168,7 +169,7 @@ impl Engines {
             peers,
             limits,
             served_externally,
-            moved: Arc::default(),
+            fence: Arc::default(),
         }
     }
 
@@ -234,7 +235,8 @@ impl Engines {
             );
         }
         let durable = shared.map(|shared| {
-            let space = self.home.space_in(StoreTime::attach(&self.world, shared.clone()));
+            let engine = self.fence.around(shared.clone());
+            let space = self.home.space_in(StoreTime::attach(&self.world, engine));
             Durable { shared, space, local }
         });
         // A node is opened once; a second attempt would keep the first result.
@@ -426,6 +428,8 @@ impl Engines {
         }
         let memory = || {
             let engine = Memory::bounded(self.world(), MEMORY_BYTES_MAX);
+            // Without a folder, this engine has the stand-ins and their records.
+            let engine = if self.folder.is_none() { self.fence.around(engine) } else { engine };
             Space::new(engine, self.world())
         };
         Ok(opened.memory.get_or_insert_with(memory).clone())

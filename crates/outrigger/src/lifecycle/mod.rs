@@ -156,15 +156,12 @@ pub(crate) async fn start(
     node.check_names(launch.subject())?;
     node.open_store().await?;
     node.reserve_ports(launch.apps.iter().map(|app| &app.settings));
-    let mut sidecars = Vec::with_capacity(launch.apps.len());
-    for app in &launch.apps {
-        sidecars.push(node.add_app(app.settings.clone(), options.when_taken).await?);
-    }
-    let held_port = node.stand_by().await;
-    node.watch_store();
-    node.start_identities(options.when_taken).await?;
-    drop(held_port);
-    node.join_registry().await;
+    let sidecars = tokio::select! {
+        biased;
+        // From then on the store refuses this process, so a start that waits for it would never end.
+        failure = node.until_component_moves() => return Err(failure),
+        sidecars = Box::pin(start_sidecars(&node, launch, options.when_taken)) => sidecars?,
+    };
     let console = node.serve_console(options.banner)?;
     if options.banner {
         let console =
@@ -193,6 +190,24 @@ pub(crate) async fn start(
     drop(world.spawn("readiness", Box::pin(ready)));
     let world = Arc::clone(world);
     Ok(StartedRuntime { node, sidecars, processes, options, world, shutdowns, announcement })
+}
+
+/// Adds the apps of `launch` to `node`, and registers them.
+async fn start_sidecars(
+    node: &Arc<Node>,
+    launch: &Launch,
+    when_taken: WhenTaken,
+) -> Result<Vec<Arc<Sidecar>>, Failure> {
+    let mut sidecars = Vec::with_capacity(launch.apps.len());
+    for app in &launch.apps {
+        sidecars.push(node.add_app(app.settings.clone(), when_taken).await?);
+    }
+    let held_port = node.stand_by().await;
+    node.watch_store();
+    node.start_identities(when_taken).await?;
+    drop(held_port);
+    node.join_registry().await;
+    Ok(sidecars)
 }
 
 /// Reports readiness. Waits only for apps with a configured port, since the others may never listen.

@@ -118,6 +118,9 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         if let Some(space) = node.space_of_caches(app)? {
             await_caches(&args, &space, &source.store).await?;
         }
+        let is_for_move = !args.dry_run && from.strip_prefix(EMBEDDED) == Some(to);
+        let for_move =
+            if is_for_move { Box::pin(node.begin_copy_for_move(app, to)).await? } else { None };
         let mut copy = Copy {
             journal: Journal::open(node, &args, &source, &target).await?,
             prefix: &only_prefix([&target.store, &source.store]),
@@ -145,6 +148,9 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         Box::pin(copy.pass_over_target()).await?;
         copy.note_actors(&app.id);
         copy.refuse_partial().await?;
+        if let Some(for_move) = for_move {
+            for_move.finish().await?;
+        }
         Ok((copy.counts, Vec::from_iter(copy.left_out)))
     });
     let (counts, left_out) = copied.await?;
