@@ -25,6 +25,10 @@ type ruledBinding struct {
 }
 
 func (b ruledBinding) Invoke(ctx context.Context, request *bindings.InvokeRequest) (*bindings.InvokeResponse, error) {
+	// S3 and Blob Storage take the content of several files in JSON strings.
+	if request.Operation == "bulkCreate" && !utf8.Valid(request.Data) {
+		return nil, protocol.Refuse(codes.InvalidArgument, "bulkCreate takes only UTF-8; send other bytes as base64, with decodeBase64")
+	}
 	data, err := b.rule(request.Data)
 	if err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/dapr/components-contrib/bindings"
+	"github.com/dapr/kit/logger"
 )
 
 func TestDataKeepsItsMeaning(t *testing.T) {
@@ -29,14 +30,6 @@ func TestDataKeepsItsMeaning(t *testing.T) {
 	} {
 		if got, err := it.rule([]byte(it.given)); err != nil || string(got) != it.want {
 			t.Errorf("%s became %s (%v), want %s", it.given, got, err, it.want)
-		}
-	}
-}
-
-func TestAStringThatWouldLoseBytesIsRefused(t *testing.T) {
-	for _, rule := range []dataRule{exactScalar, onlyUTF8(asGoString)} {
-		if got, err := rule([]byte("\"caf\xe9\"")); err == nil {
-			t.Errorf("it became %s", got)
 		}
 	}
 }
@@ -99,8 +92,23 @@ func TestAStorageQueueTakesBinaryDataOnlyAsBase64(t *testing.T) {
 		var settings bindings.Metadata
 		settings.Properties = map[string]string{"encodeBase64": setting}
 		check(t, queue.Init(t.Context(), settings))
-		if _, err := queue.Invoke(t.Context(), &bindings.InvokeRequest{Data: []byte{0xff}}); (err == nil) != isAccepted {
-			t.Errorf("with encodeBase64 %q: %v", setting, err)
+		for data, isText := range map[string]bool{"\xff": false, `"\u0001"`: false, `{"a":"\u0001"}`: true, "a\r\n": true} {
+			if _, err := queue.Invoke(t.Context(), &bindings.InvokeRequest{Data: []byte(data)}); (err == nil) != (isAccepted || isText) {
+				t.Errorf("%q with encodeBase64 %q: %v", data, setting, err)
+			}
+		}
+	}
+}
+
+func TestTextServicesRefuseOtherBytes(t *testing.T) {
+	for path, operation := range map[string]bindings.OperationKind{
+		"aws/s3": "create", "aws/ses": "create", "postmark": "create", "twilio/sendgrid": "create", "twilio/sms": "create",
+		"azure/blobstorage": "bulkCreate",
+	} {
+		accepting := func(logger.Logger) bindings.OutputBinding { return acceptingQueue{} }
+		binding := Of("bindings/"+path, accepting)(nil).(bindings.OutputBinding)
+		if _, err := binding.Invoke(t.Context(), &bindings.InvokeRequest{Operation: operation, Data: []byte("\"caf\xe9\"")}); err == nil {
+			t.Errorf("%s accepted Latin-1", path)
 		}
 	}
 }

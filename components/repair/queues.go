@@ -6,6 +6,8 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -121,12 +123,28 @@ func (q *storageQueue) Init(ctx context.Context, settings bindings.Metadata) err
 	return q.InputOutputBinding.Init(ctx, settings)
 }
 
-// Invoke refuses the bytes that the service's XML would replace.
+// Invoke refuses what the service's XML would replace.
 func (q *storageQueue) Invoke(ctx context.Context, request *bindings.InvokeRequest) (*bindings.InvokeResponse, error) {
-	if !q.encodesBase64 && !utf8.Valid(request.Data) {
-		return nil, protocol.Refuse(codes.InvalidArgument, "data that is not UTF-8 needs the setting encodeBase64")
+	rule := asXMLText
+	if q.encodesBase64 {
+		rule = asGoString
 	}
-	return ruledBinding{q.InputOutputBinding, asGoString}.Invoke(ctx, request)
+	return ruledBinding{q.InputOutputBinding, rule}.Invoke(ctx, request)
+}
+
+func asXMLText(data []byte) ([]byte, error) {
+	data, err := asGoString(data)
+	message, notQuoted := strconv.Unquote(string(data))
+	if notQuoted != nil {
+		message = string(data)
+	}
+	isNotXML := func(r rune) bool {
+		return r < ' ' && !strings.ContainsRune("\t\n\r", r) || r == '\ufffe' || r == '\uffff'
+	}
+	if !utf8.ValidString(message) || strings.ContainsFunc(message, isNotXML) {
+		return nil, protocol.Refuse(codes.InvalidArgument, "data with control characters, or that is not UTF-8, needs the setting encodeBase64")
+	}
+	return data, err
 }
 
 // withPauses is for components that log a failed poll and poll again at once. Their logger is the only place to wait.

@@ -21,7 +21,7 @@ var repairs = map[string]repair{
 	"bindings/aws/ses":                withData(onlyUTF8(asGoString)),
 	"bindings/aws/sns":                wrap(newSNSBinding),
 	"bindings/aws/sqs":                newSQSBinding,
-	"bindings/azure/blobstorage":      withData(asGoString),
+	"bindings/azure/blobstorage":      wrap(newBlobBinding),
 	"bindings/azure/storagequeues":    newStorageQueue,
 	"bindings/graphql":                wrap(newGraphQL),
 	"bindings/mqtt3":                  wrap(newMQTTBinding),

@@ -107,6 +107,19 @@ fn azure_keeps_files_and_carries_events() -> Result<()> {
         blobs.component("tried", "bindings.azure.blobstorage", &[]),
         &json!({"blobName": "a", "deleteSnapshots": "include"}),
     )?;
+    let node = sidecar(&[blobs.component("tried", "bindings.azure.blobstorage", &[])])?.ready()?;
+    for name in ["a", "b", "c"] {
+        invoke(&node, "create", &json!(name), &json!({"blobName": name}))?;
+    }
+    let mut marker = String::new();
+    for (count, is_last) in [(2, false), (1, true)] {
+        let page = invoke(&node, "list", &json!({"maxResults": 2, "marker": marker}), &json!({}))?;
+        page.header("metadata.marker").unwrap_or_default().clone_into(&mut marker);
+        assert_eq!(
+            (page.json().as_array().map(Vec::len), marker.is_empty()),
+            (Some(count), is_last)
+        );
+    }
     let entries = [("pollingInterval", "200ms"), ("visibilityTimeout", "2s")];
     carries_events(&System::azurite("queue")?, "bindings.azure.storagequeues", &entries)
 }
