@@ -163,7 +163,7 @@ fn a_trigger_that_is_named_like_the_replies_counts_as_subscribed() -> Result<()>
         saga(&["new"]).replace(r#""topic":"new""#, r#""topic":"new","name":"saga-replies""#);
     let node = sidecar(&[server.component("pubsub", "pubsub.mqtt3", &[]), named])?.ready()?;
     eventually("the answer of the broker", || {
-        (delete_group(&node, "old", "shop--removed--saga-replies").ok()? == 404).then_some(())
+        (delete_group(&node, "old", "shop--removed").ok()? == 404).then_some(())
     });
     Ok(())
 }

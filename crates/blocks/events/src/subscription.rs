@@ -29,15 +29,6 @@ pub const TAIL_GROUP: &str = "outrigger-tail-";
 /// The last part, after `--`, of the group in which an app reads the replies to its sagas.
 pub const REPLY_GROUP: &str = "saga-replies";
 
-/// What follows `APP--` in that group's name. Without the namespace, the app of the same id in another would take a share of the replies.
-#[must_use]
-pub fn reply_group_in(namespace: &str) -> String {
-    match outrigger_kernel::non_default_namespace(namespace) {
-        None => REPLY_GROUP.to_owned(),
-        Some(namespace) => format!("{namespace}--{REPLY_GROUP}"),
-    }
-}
-
 /// The options of one consumer's subscription.
 #[derive(Clone, Debug)]
 pub struct SubscribeOptions {

@@ -13,7 +13,7 @@ use crate::{
     AnyBroker, Broker, DeleteGroupError, GroupError, Place, StoreError, TAIL_GROUP, api::codes,
     survey, tables::Attempts,
 };
-use outrigger_kernel::{AppName, World};
+use outrigger_kernel::World;
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_resources::saga::Trigger;
 use outrigger_server::{
@@ -265,8 +265,7 @@ async fn delete_group(
         AnyBroker::External(external) if external.broker.deletes_groups() => {
             let declared = trigger_topics(x.host, &pubsub);
             external.check_triggers(declared).map_err(not_deleted)?;
-            let app = AppName::new(&x.host.namespace, &x.host.app_id);
-            external.delete_group(app, &topic, &group).await.map_err(not_deleted)?;
+            external.delete_group(&topic, &group).await.map_err(not_deleted)?;
         }
         _ => {
             let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;

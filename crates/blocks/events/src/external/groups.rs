@@ -1,8 +1,7 @@
 //! Deleting a consumer group at an operator's request, for a broker that has no tools of its own for that.
 
 use super::{External, held::HeldState};
-use crate::{publish::check_name, reply_group_in};
-use outrigger_kernel::AppName;
+use crate::{REPLY_GROUP, publish::check_name};
 
 /// Why an operator's deletion of a group has not succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,7 +54,6 @@ impl External {
 
     pub(crate) async fn delete_group(
         &self,
-        app: AppName<'_>,
         topic: &str,
         group: &str,
     ) -> Result<(), DeleteGroupError> {
@@ -63,7 +61,7 @@ impl External {
             .and(check_name("group", group))
             .map_err(|why| DeleteGroupError::Invalid(why.to_string()))?;
         // Running instances of a saga's earlier version may await replies on a topic that no file names any more.
-        if reads_replies(app, group) {
+        if reads_replies(group) {
             return Err(DeleteGroupError::Invalid(format!(
                 "{group} reads replies that running sagas may await; only the groups of triggers can be deleted"
             )));
@@ -80,8 +78,7 @@ impl External {
     }
 }
 
-/// Whether `group` is that of the replies to the sagas of `app`, with any `consumerID` or none.
-fn reads_replies(app: AppName<'_>, group: &str) -> bool {
-    let replies = format!("--{}--{}", app.id(), reply_group_in(app.namespace()));
-    format!("--{group}").ends_with(&replies)
+/// This is also true of a trigger that is named like them. It looks like the replies of the same app in another namespace.
+fn reads_replies(group: &str) -> bool {
+    group.rsplit_once("--").is_some_and(|(_, last)| last == REPLY_GROUP)
 }

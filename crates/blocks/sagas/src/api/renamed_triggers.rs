@@ -6,7 +6,7 @@
 
 use super::{
     duties::trigger_suffix,
-    topics::{is_group_of, stable_group},
+    topics::{is_group_of, reply_group_in, stable_group},
 };
 use crate::{
     EXTENSION,
@@ -14,7 +14,7 @@ use crate::{
     engine::{definition_row, definition_rows, encode_definition, reply_topics_of},
     tables::Names,
 };
-use outrigger_events::{AnyBroker, api::PubsubComponent, reply_group_in};
+use outrigger_events::{AnyBroker, api::PubsubComponent};
 use outrigger_kernel::{AppName, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_resources::saga::{Definition, Trigger};

@@ -9,11 +9,11 @@ use crate::{EXTENSION, engine::short_hash, tables::Names};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::future::join_all;
 use outrigger_events::{
-    AnyBroker, Consumer, Delivery, EventIdentity, SubscribeOptions, SubscriptionHandle, Verdict,
+    AnyBroker, Consumer, Delivery, EventIdentity, REPLY_GROUP, SubscribeOptions,
+    SubscriptionHandle, Verdict,
     api::{GroupConflict, HandledBy, PubsubComponent, ReservedTopics, in_process, retry_policy},
-    reply_group_in,
 };
-use outrigger_kernel::{BoxFuture, Wall};
+use outrigger_kernel::{BoxFuture, Wall, non_default_namespace};
 use outrigger_resources::{
     json::{Json, without_bom},
     saga::{TopicName, Trigger},
@@ -42,6 +42,14 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The name of a consumer group, without the component's `consumerID` that may stand before it.
 pub(super) fn stable_group(app_id: &str, purpose: &str) -> String {
     format!("{app_id}--{purpose}")
+}
+
+/// The purpose of the group that reads replies. Without the namespace, the app of the same id in another would take a share of them.
+pub(super) fn reply_group_in(namespace: &str) -> String {
+    match non_default_namespace(namespace) {
+        None => REPLY_GROUP.to_owned(),
+        Some(namespace) => format!("{namespace}--{REPLY_GROUP}"),
+    }
 }
 
 /// Whether `group` is `stable_name`, with any `consumerID` or none.
