@@ -445,8 +445,8 @@ async fn prepare(
     let queues =
         Box::pin(handover::prepare(known.sidecar.host(), &previous, &built.components, &loaded))
             .await?;
-    let occasion = components::stand_in::Occasion::Reload;
-    components::stand_in::record_external(node, &built.unrecorded, occasion).await?;
+    let occasion = components::moves::Occasion::Reload;
+    components::moves::record_external(node, &built.unrecorded, occasion).await?;
     built.issues.extend(issues);
     Ok(Prepared { loaded, configuration, built, referred, queues })
 }

@@ -2,7 +2,7 @@
 
 use super::{
     BLOCKS, Node, Notice,
-    components::{self, Built, Fetched, backend::Backend, stand_in},
+    components::{self, Built, Fetched, backend::Backend, moves},
     leftovers,
     listeners::{Listeners, Ports},
     resolution::Resolution,
@@ -141,7 +141,7 @@ impl Sidecar {
         if !node.settings.allows_leftovers {
             Box::pin(leftovers::refuse_start(node, &host, &built.components, &loaded)).await?;
         }
-        stand_in::record_external(node, &built.unrecorded, stand_in::Occasion::Start).await?;
+        moves::record_external(node, &built.unrecorded, moves::Occasion::Start).await?;
         let state = State::new(register(&node.directory, &settings, channel.as_ref()));
         let sidecar = Arc::new(Self {
             index,

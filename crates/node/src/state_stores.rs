@@ -22,7 +22,7 @@ use outrigger_state::{
     },
 };
 
-pub use components::last_copy::CopyForMove;
+pub use components::manifest::Manifest;
 
 /// A state store that is open.
 pub struct OpenStateStore {

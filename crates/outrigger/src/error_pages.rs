@@ -245,8 +245,8 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0040",
         "a start would leave work behind",
-        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed. Or a saga has been renamed, and its trigger would skip or repeat events. Or a state store that is leaving the embedded store has changed since it was copied.",
-        "Give the component's successor the entry adopts, as the message says, or start with the earlier files until the work is gone. For a saga, follow the steps under Renaming a saga in the manual. For a state store, repeat `outrigger state copy`. --allow-leftovers starts all the same.",
+        "Events of an outbox, pending writes of a cache or semantic locks wait under the name of a component that has been renamed, changed or removed. Or a saga has been renamed, and its trigger would skip or repeat events. Or a trigger has the consumer group of saga replies. Or a component is leaving the embedded store, and has waiting events, or a copy that is incomplete or out of date.",
+        "Give the component's successor the entry adopts, as the message says, or start with the earlier files until the work is gone. For a saga, follow the steps under Renaming a saga in the manual. For a move from the embedded store, do as the message says. --allow-leftovers starts all the same.",
     ),
     page(
         "OUTR-0041",

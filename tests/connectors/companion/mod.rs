@@ -2,6 +2,7 @@
 
 mod blocks;
 mod double;
+mod moves;
 mod process;
 mod upgrades;
 

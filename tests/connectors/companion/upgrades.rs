@@ -5,12 +5,9 @@
 use super::{double::Double, ensure_refused, has, saves, store};
 use crate::pluggable::program::Program;
 use anyhow::{Result, ensure};
-use nix::sys::signal::Signal;
-use outrigger_tests::{
-    Folder, Start, components::component, eventually, http::Connection, orders::outrigger, ports,
-};
+use outrigger_tests::{Folder, Start, components::component, eventually, ports};
 use serde_json::json;
-use std::{net::TcpListener, path::Path, time::Duration};
+use std::{net::TcpListener, path::Path};
 
 fn earlier(start: Start) -> Start {
     match std::env::var_os("OUTRIGGER_OLD_BIN") {
@@ -58,7 +55,7 @@ fn the_embedded_store_keeps_standing_in() -> Result<()> {
 }
 
 /// A runtime that chooses as `outrigger run` does. Like a new node, it knows only what is in the store.
-fn new_node(double: &Double, document: &str) -> Result<Start> {
+pub(super) fn new_node(double: &Double, document: &str) -> Result<Start> {
     double.folder.write("data/served-outside.txt", "")?;
     let start = double.runtime().data(&double.folder.join("data"));
     Ok(start.flag("--components", "auto").resource("c.yaml", document))
@@ -106,125 +103,6 @@ fn instances_agree_on_a_stand_in_that_is_still_empty() -> Result<()> {
     assert!(saves(&second, "a") && has(&first, "a"));
     let real = double.runtime().data(&double.folder.join("data")).resource("c.yaml", &document);
     ensure_refused(real, "state copy embedded:store store")
-}
-
-#[test]
-fn a_store_moves_only_while_no_instance_runs() -> Result<()> {
-    const REFUSAL: &str = "while an app of that store is running";
-    let double = Double::new()?;
-    let host = format!("127.0.0.1:{}", ports::free());
-    let moved = store("store", &[("host", &host), ("embedded", "false")]);
-    let mut running = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
-    assert!(saves(&running, "a"));
-    running.home.write("resources/c.yaml", &moved)?;
-    eventually("the refusal", || running.log().contains(REFUSAL).then_some(()));
-    ensure!(running.log().contains("--app-id idle"), "{}", running.log());
-    ensure_refused(new_node(&double, &moved)?, REFUSAL)?;
-    assert!(has(&running, "a"));
-    running.stop()?;
-
-    let mut first = new_node(&double, &moved)?.launch()?;
-    let second = new_node(&double, &moved)?.ready()?;
-    first.wait_ready()?;
-    assert!(saves(&first, "b") && has(&second, "b") && !has(&second, "a"));
-    Ok(())
-}
-
-#[test]
-fn a_store_does_not_move_while_the_holder_of_the_folder_is_paused() -> Result<()> {
-    let double = Double::new()?;
-    let host = format!("127.0.0.1:{}", ports::free());
-    let holder = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
-    holder.signal(Signal::SIGSTOP)?;
-    let moved = store("store", &[("host", &host), ("embedded", "false")]);
-    ensure_refused(new_node(&double, &moved)?, "OUTR-0006")
-}
-
-#[test]
-fn an_instance_that_was_paused_during_a_move_accepts_nothing_and_ends() -> Result<()> {
-    let double = Double::new()?;
-    let host = format!("127.0.0.1:{}", ports::free());
-    let unmoved = store("store", &[("host", &host)]);
-    let moved = store("store", &[("host", &host), ("embedded", "false")]);
-    let bus = component("bus", "pubsub.rabbitmq", "v1", &[("host", &format!("amqp://{host}"))]);
-    let mut holder = new_node(&double, &unmoved)?.ready()?;
-    let mut paused = new_node(&double, &unmoved)?.resource("b.yaml", &bus).ready()?;
-    assert!(saves(&paused, "a"));
-    paused.signal(Signal::SIGSTOP)?;
-    holder.stop()?;
-    let first = new_node(&double, &moved)?.ready()?;
-    assert!(saves(&first, "b"));
-    // These requests wait in the kernel, so they race the runtime's own discovery of the move.
-    let mut waiting = Vec::new();
-    for (request, body) in [
-        ("POST /v1.0/state/store", r#"[{"key": "c", "value": 1}]"#),
-        ("DELETE /v1.0/state/store/a", ""),
-        ("GET /v1.0/state/store/b", ""),
-        ("POST /v1.0/publish/bus/orders", "1"),
-    ] {
-        let mut connection = Connection::open(paused.ports.http)?;
-        let head = format!("Host: localhost\r\nContent-Length: {}", body.len());
-        connection.raw(format!("{request} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes())?;
-        waiting.push((request, connection));
-    }
-    paused.signal(Signal::SIGCONT)?;
-    for (request, mut connection) in waiting {
-        let status = connection.response(false).map(|response| response.status).ok();
-        assert!(status.is_none_or(|status| status >= 500), "{request}: {status:?}");
-    }
-    assert_eq!(paused.wait(Duration::from_secs(60))?.code(), Some(74));
-    ensure!(paused.log().contains("store has moved to its external system"), "{}", paused.log());
-    assert!(has(&new_node(&double, &unmoved)?.ready()?, "b"));
-    let left =
-        new_node(&double, &store("store", &[("host", &host), ("embedded", "true")]))?.ready()?;
-    assert!(has(&left, "a") && !has(&left, "c"));
-    Ok(())
-}
-
-#[test]
-fn a_store_that_was_written_to_after_its_copy_moves_only_after_another() -> Result<()> {
-    let double = Double::new()?;
-    let host = format!("127.0.0.1:{}", ports::free());
-    let unmoved = store("store", &[("host", &host)]);
-    let moved = store("store", &[("host", &host), ("embedded", "false")]);
-    double.folder.write("resources/c.yaml", &unmoved)?;
-    let folder = double.folder.path().display();
-    let copy = format!(
-        "state copy embedded:store store --app-id shop --data-dir {folder}/data --resources-path {folder}/resources"
-    );
-    let variables = [("OUTRIGGER_COMPONENTS_PROGRAM", double.path().display().to_string())];
-    let mut missed = new_node(&double, &unmoved)?.ready()?;
-    assert!(saves(&missed, "a"));
-    outrigger(&copy, &variables)?;
-    assert!(saves(&missed, "b"));
-    missed.kill()?;
-
-    // The first start has recorded the move, so the second would follow it.
-    for document in [&moved, &unmoved] {
-        ensure_refused(new_node(&double, document)?, "has changed since it was copied")?;
-    }
-    outrigger(&copy, &variables)?;
-    assert!(has(&new_node(&double, &moved)?.ready()?, "b"));
-    Ok(())
-}
-
-#[test]
-fn an_idle_instance_of_an_isolated_namespace_ends_after_a_move() -> Result<()> {
-    let double = Double::new()?;
-    let host = format!("127.0.0.1:{}", ports::free());
-    let start = |entries: &[(&str, &str)]| {
-        let document = store("store", &[&[("host", &*host)], entries].concat());
-        anyhow::Ok(new_node(&double, &document)?.environment("NAMESPACE", "eu"))
-    };
-    let holder = new_node(&double, "")?.ready()?;
-    outrigger(&format!("namespace create eu --data-dir {}", holder.data.display()), &[])?;
-    let mut paused = start(&[])?.ready()?;
-    assert!(saves(&paused, "a"));
-    paused.signal(Signal::SIGSTOP)?;
-    let _first = start(&[("embedded", "false")])?.ready()?;
-    paused.signal(Signal::SIGCONT)?;
-    assert_eq!(paused.wait(Duration::from_secs(60))?.code(), Some(74));
-    Ok(())
 }
 
 #[test]

@@ -153,9 +153,9 @@ pub use relay::{Cipher, CipherError, OutboxQueues, Relay, StoredIn, forward};
 pub use replay::{GroupError, Place, Replayed};
 pub use stats::{DispatchStats, GroupStats, TopicStats};
 pub use subscription::{
-    Batch, Left, REPLY_GROUP, SubscribeOptions, SubscriptionHandle, TAIL_GROUP, reply_group_in,
+    Batch, Left, REPLY_GROUP, SubscribeOptions, SubscriptionHandle, TAIL_GROUP,
 };
-pub use survey::is_broker_used;
+pub use survey::{find_waiting_group, is_broker_used};
 pub use tables::{id as message_id, parse_id as parse_message_id};
 pub use topic_log::TopicLog;
 

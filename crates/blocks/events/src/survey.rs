@@ -1,6 +1,7 @@
 //! Reads how far each consumer group is behind, and which topics hold dead letters. It needs no open broker, and writes nothing.
 
 use crate::{
+    TAIL_GROUP,
     dead_letter::{NAMESPACE, Notes},
     tables::{
         ATTEMPTS, Attempts, CLAIMS, CURSORS, Claim, Cursor, GROUPS, Group, GroupKeys, LATER,
@@ -78,6 +79,22 @@ pub async fn is_broker_used(snapshot: &dyn Snapshot, broker: &str) -> Result<boo
         }
     }
     Ok(false)
+}
+
+/// The topic and the name of a group that has yet to handle events of the embedded broker called `broker`.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn find_waiting_group(
+    snapshot: &dyn Snapshot,
+    broker: &str,
+) -> Result<Option<(String, String)>, StoreFault> {
+    for one in groups(snapshot, Some(broker)).await? {
+        if !one.group.starts_with(TAIL_GROUP) && one.oldest_event(snapshot).await?.is_some() {
+            return Ok(Some((one.topic, one.group)));
+        }
+    }
+    Ok(None)
 }
 
 /// The groups of `broker`, or of all brokers.

@@ -79,13 +79,13 @@ mod metrics;
 mod ownership;
 mod query;
 mod read;
+mod rows;
 mod store;
 mod stored_key;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod walk;
-mod watermark;
 
 pub use apply::{OPERATIONS_MAX, expiry};
 pub use block::StateBlock;
@@ -102,7 +102,7 @@ pub use list::{Listed, Listing};
 pub use outrigger_kernel::markers::DENIED;
 pub use outrigger_server::key_prefix::{IllegalKey, KEY_SEPARATOR, KeyPrefix};
 pub use read::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX};
+pub use rows::Row;
 pub use store::{AnyStore, Item, Store};
 pub use stored_key::StoredKey;
 pub use walk::Walk;
-pub use watermark::Watermark;

@@ -11,7 +11,8 @@ pub(crate) mod facilities;
 mod fixed_groups;
 pub(crate) mod gateway;
 pub(super) mod ineffective;
-pub(crate) mod last_copy;
+pub(crate) mod manifest;
+pub(crate) mod moves;
 pub(crate) mod pipelines;
 pub(crate) mod plugged;
 mod references;
@@ -80,7 +81,7 @@ pub(super) struct Built {
     pub(super) secrets: Fetched,
     /// What is done when the components come into use.
     pub(super) on_use: Vec<OnUse>,
-    /// The components for [`stand_in::record_external`].
+    /// The components for [`moves::record_external`].
     pub(super) unrecorded: Vec<Component>,
 }
 

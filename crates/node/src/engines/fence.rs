@@ -1,6 +1,6 @@
 //! [`MoveFence`]: keeps a process out of its store once a component that it serves from there has moved to an external system.
 //!
-//! A move is [refused](crate::components::stand_in) while another runtime responds, but one that is paused or cut off would come
+//! A move is [refused](crate::components::moves) while another runtime responds, but one that is paused or cut off would come
 //! back and accept work that nobody reads. So each snapshot checks the records of the process's stand-ins, and each commit is
 //! conditional on them. The fence covers the whole store, because other blocks add a component's rows to their own commits.
 

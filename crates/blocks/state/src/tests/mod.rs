@@ -11,7 +11,6 @@ mod model;
 mod races;
 mod reading;
 mod unflushed;
-mod watermark;
 
 use crate::{ApplyError, Change, Delete, Set, Store};
 use outrigger_kernel::{Deadline, World};

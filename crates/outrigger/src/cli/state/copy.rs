@@ -23,7 +23,10 @@ use outrigger_command::{
 };
 use outrigger_kernel::{Mono, TokioWorld, World};
 use outrigger_keyspace::Space;
-use outrigger_node::{settings::flags::Flags, state_stores::OpenStateStore};
+use outrigger_node::{
+    settings::flags::Flags,
+    state_stores::{Manifest, OpenStateStore},
+};
 use outrigger_state::{AnyStore, KEY_SEPARATOR, is_flushed_within};
 use serde::Serialize;
 use serde_json::json;
@@ -80,11 +83,20 @@ struct Counts {
     newer: Option<(u64, String)>,
 }
 
+impl Counts {
+    /// Whether no entry of the target has been left different from that of the source.
+    fn is_exact(&self) -> bool {
+        self.kept == 0 && self.newer.is_none()
+    }
+}
+
 struct Copy<'a> {
     args: &'a CopyArgs,
     source: &'a OpenStateStore,
     target: &'a OpenStateStore,
     journal: Journal,
+    /// If the source is a stand-in, whose move awaits this copy.
+    manifest: Option<&'a Manifest>,
     world: Arc<TokioWorld>,
     /// What the keys that are copied begin with.
     prefix: &'a str,
@@ -119,10 +131,11 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             await_caches(&args, &space, &source.store).await?;
         }
         let is_for_move = !args.dry_run && from.strip_prefix(EMBEDDED) == Some(to);
-        let for_move =
+        let manifest =
             if is_for_move { Box::pin(node.begin_copy_for_move(app, to)).await? } else { None };
         let mut copy = Copy {
             journal: Journal::open(node, &args, &source, &target).await?,
+            manifest: manifest.as_ref(),
             prefix: &only_prefix([&target.store, &source.store]),
             args: &args,
             source: &source,
@@ -137,6 +150,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             has_actors: false,
         };
         Box::pin(copy.pass_over_source()).await?;
+        Box::pin(copy.pass_over_manifest()).await?;
         if !args.dry_run && copy.counts.read > 0 && target.encryption.primary.is_some() {
             update_mark(&target, to.trim_start_matches(EMBEDDED), Arc::clone(&copy.world) as _)
                 .await?;
@@ -148,9 +162,6 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         Box::pin(copy.pass_over_target()).await?;
         copy.note_actors(&app.id);
         copy.refuse_partial().await?;
-        if let Some(for_move) = for_move {
-            for_move.finish().await?;
-        }
         Ok((copy.counts, Vec::from_iter(copy.left_out)))
     });
     let (counts, left_out) = copied.await?;

@@ -1,4 +1,4 @@
-//! The two passes of a copy: over the source for what differs, and over the target for what the source no longer has.
+//! The passes of a copy: over the source for what differs, and over the manifest and the target for what the source no longer has.
 
 use super::{
     super::bulk::{PROGRESS_EVERY, decrypt, failed},
@@ -8,14 +8,16 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output,
 };
-use outrigger_kernel::World;
+use outrigger_kernel::{Wall, World};
 use outrigger_node::state_stores::OpenStateStore;
-use outrigger_state::{AnyStore, Listed, StoredKey};
+use outrigger_state::{AnyStore, Listed, Row, StoredKey};
 use std::{collections::BTreeMap, time::Duration};
 
 /// How many keys of waiting events are looked at again at the end, and how long they have to be published.
 const WAITING_SAMPLE: usize = 16;
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(2);
+
+const MANIFEST: &str = "the manifest of the copy";
 
 /// What a copy does with a key.
 enum Treatment<'a> {
@@ -75,8 +77,12 @@ impl Copy<'_> {
             // Redis may list a key twice.
             let mut values = BTreeMap::new();
             let mut counters = Vec::new();
+            let mut rows = Vec::new();
             for Listed { key, item } in page {
                 let treatment = Treatment::of(&key, source, target);
+                if !matches!(treatment, Treatment::LeftOut(_)) {
+                    rows.push((Row::Entry(key.clone()), item.expires_at));
+                }
                 if let (Treatment::InboxId(id), AnyStore::External(store), false) =
                     (&treatment, &target.store, expects_ids)
                     && store.alone(id) == id
@@ -105,14 +111,66 @@ impl Copy<'_> {
                     Treatment::Outbox | Treatment::Skipped => {}
                 }
             }
-            self.copy_counters(counters).await?;
-            self.copy_values(values.into_iter().map(|(key, item)| Listed { key, item }).collect())
-                .await?;
+            let values = values.into_iter().map(|(key, item)| Listed { key, item }).collect();
+            self.copy_rows(&rows, values, counters).await?;
             self.report_progress();
         }
         let mut after = None;
         while let Some(counters) = self.next_counter_rows(source, &args.from, &mut after).await? {
-            self.copy_counters(counters).await?;
+            let rows = Vec::from_iter(counters.iter().map(|key| (Row::Counter(key.clone()), None)));
+            self.copy_rows(&rows, Vec::new(), counters).await?;
+        }
+        Ok(())
+    }
+
+    /// Copies the `values` and `counters` that the source has in `rows`.
+    async fn copy_rows(
+        &mut self,
+        rows: &[(Row, Option<Wall>)],
+        values: Vec<Listed>,
+        counters: Vec<String>,
+    ) -> Result<(), Failure> {
+        let not_noted = |error| failed(MANIFEST, "written", &error);
+        if let Some(manifest) = self.manifest {
+            manifest.note_copying(rows).await.map_err(not_noted)?;
+        }
+        self.copy_counters(counters).await?;
+        self.copy_values(values).await?;
+        if let Some(manifest) = self.manifest.filter(|_| self.counts.is_exact()) {
+            manifest.note_copied(rows).await.map_err(not_noted)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes from the target what an earlier run has copied there, and a stand-in has deleted since.
+    pub(super) async fn pass_over_manifest(&mut self) -> Result<(), Failure> {
+        let Self { source, target, manifest: Some(manifest), .. } = *self else { return Ok(()) };
+        let mut notes = manifest.notes();
+        while let Some(deleted) = manifest
+            .next_deleted(&mut notes)
+            .await
+            .map_err(|error| failed(MANIFEST, "read", &error))?
+        {
+            let mut rows = Vec::new();
+            let mut values = Vec::new();
+            for row in deleted {
+                let treatment = match &row {
+                    Row::Entry(key) => Treatment::of(key, source, target),
+                    Row::Counter(key) => Treatment::PartOf(key),
+                };
+                match treatment {
+                    Treatment::Value(in_target) => values.push(in_target),
+                    Treatment::PartOf(counter) => self.delete_copied_counter(counter).await?,
+                    Treatment::LeftOut(_) => continue,
+                    Treatment::InboxId(_) | Treatment::Outbox | Treatment::Skipped => {}
+                }
+                rows.push(row);
+            }
+            self.delete_copied_values(values).await?;
+            if self.counts.is_exact() {
+                let noted = manifest.note_deleted(&rows).await;
+                noted.map_err(|error| failed(MANIFEST, "written", &error))?;
+            }
         }
         Ok(())
     }
@@ -120,10 +178,10 @@ impl Copy<'_> {
     pub(super) async fn pass_over_target(&mut self) -> Result<(), Failure> {
         let Self { args, source, target, prefix, .. } = *self;
         if !target.store.can_list() {
-            output::note(&format!(
-                "{} cannot list its keys, so nothing is deleted there.",
-                args.to
-            ));
+            if self.manifest.is_none() {
+                let to = &args.to;
+                output::note(&format!("{to} cannot list its keys, so nothing is deleted there."));
+            }
             return Ok(());
         }
         if args.prune && self.counts.read == 0 {

@@ -1,0 +1,74 @@
+//! Which changes of an embedded store its manifest shows.
+
+use super::{Manifest, ROWS_PER_PAGE};
+use outrigger_kernel::{Wall, World};
+use outrigger_keyspace::{Space, Write, memory::Memory};
+use outrigger_sim::SimWorld;
+use outrigger_state::Row;
+use std::{sync::Arc, time::Duration};
+
+const LIFETIME: Duration = Duration::from_secs(60);
+
+fn entry(key: &str) -> Row {
+    Row::Entry(key.to_owned())
+}
+
+async fn save(manifest: &Manifest, rows: &[(Row, Option<Wall>)]) {
+    let put = |(row, expires_at): &(Row, Option<Wall>)| Write::Put {
+        key: row.stored_key("store"),
+        value: "v".into(),
+        expires_at: *expires_at,
+    };
+    manifest.write(rows.iter().map(put).collect()).await.unwrap();
+}
+
+/// The manifest of a store with several pages of rows, all of which are copied.
+async fn copied() -> Manifest {
+    let world: Arc<dyn World> = SimWorld::new(1);
+    let space = Space::new(Memory::new(Arc::clone(&world)), world);
+    let mut rows =
+        Vec::from_iter((0..2 * ROWS_PER_PAGE).map(|it| (entry(&format!("a{it}")), None)));
+    rows.push((entry("order"), None));
+    rows.push((entry("session"), Some(space.now().plus(LIFETIME))));
+    rows.push((Row::Counter("order".to_owned()), None));
+    let mut manifest = Manifest {
+        space,
+        name: "store".to_owned(),
+        type_name: "state.mongodb".to_owned(),
+        began_at: 0,
+    };
+    save(&manifest, &rows).await;
+    manifest.begin().await.unwrap();
+    manifest.note_copied(&rows).await.unwrap();
+    assert_eq!(manifest.find_uncopied().await, Ok(None));
+    manifest
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_uncopied_until_a_later_copy_has_finished_it() {
+    for row in [entry("order"), entry("new"), Row::Counter("order".to_owned())] {
+        let mut manifest = copied().await;
+        let rows = [(row.clone(), None)];
+        save(&manifest, &rows).await;
+        manifest.note_copied(&rows).await.unwrap();
+        assert_eq!(manifest.find_uncopied().await, Ok(Some(row.clone())));
+
+        manifest.begin().await.unwrap();
+        manifest.note_copying(&rows).await.unwrap();
+        assert_eq!(manifest.find_uncopied().await, Ok(Some(row)));
+        manifest.note_copied(&rows).await.unwrap();
+        assert_eq!(manifest.find_uncopied().await, Ok(None));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_is_uncopied_but_an_expiry_is_not() {
+    for row in [entry("order"), entry("session"), Row::Counter("order".to_owned())] {
+        let manifest = copied().await;
+        manifest.write(vec![Write::Delete { key: row.stored_key("store") }]).await.unwrap();
+        assert_eq!(manifest.find_uncopied().await, Ok(Some(row.clone())));
+        manifest.note_deleted(&[row]).await.unwrap();
+        manifest.space.world().sleep(2 * LIFETIME).await;
+        assert_eq!(manifest.find_uncopied().await, Ok(None));
+    }
+}

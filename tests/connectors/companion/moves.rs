@@ -1,0 +1,195 @@
+//! Moving a component from the embedded store to its external system, with the mistakes that an operator can make.
+
+use super::{double::Double, ensure_refused, has, saves, store, upgrades::new_node};
+use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
+use outrigger_tests::{
+    App, Reply, app::subscriptions, components::component, eventually, http::Connection,
+    orders::outrigger, ports,
+};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const COUNTER: &str = "/v1.0-alpha1/counters/store/visits";
+
+/// Copies the embedded data of the store in `document` to its external system.
+fn copy(double: &Double, document: &str, flags: &str) -> Result<Value> {
+    double.folder.write("resources/c.yaml", document)?;
+    let folder = double.folder.path().display();
+    let line = format!(
+        "state copy embedded:store store --app-id shop --data-dir {folder}/data --resources-path {folder}/resources {flags}"
+    );
+    outrigger(&line, &[("OUTRIGGER_COMPONENTS_PROGRAM", double.path().display().to_string())])
+}
+
+#[test]
+fn a_store_moves_only_while_no_instance_runs() -> Result<()> {
+    const REFUSAL: &str = "while an app of that store is running";
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    let mut running = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
+    assert!(saves(&running, "a"));
+    running.home.write("resources/c.yaml", &moved)?;
+    eventually("the refusal", || running.log().contains(REFUSAL).then_some(()));
+    ensure!(running.log().contains("--app-id idle"), "{}", running.log());
+    ensure_refused(new_node(&double, &moved)?, REFUSAL)?;
+    assert!(has(&running, "a"));
+    running.stop()?;
+
+    ensure_refused(new_node(&double, &moved)?.switch("--strict-resources"), "no copy of its data")?;
+    let mut first = new_node(&double, &moved)?.launch()?;
+    let second = new_node(&double, &moved)?.ready()?;
+    first.wait_ready()?;
+    assert!(saves(&first, "b") && has(&second, "b") && !has(&second, "a"));
+    Ok(())
+}
+
+#[test]
+fn a_store_does_not_move_while_the_holder_of_the_folder_is_paused() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let holder = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
+    holder.signal(Signal::SIGSTOP)?;
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    ensure_refused(new_node(&double, &moved)?, "OUTR-0006")
+}
+
+#[test]
+fn an_instance_that_was_paused_during_a_move_accepts_nothing_and_ends() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let unmoved = store("store", &[("host", &host)]);
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    let bus = component("bus", "pubsub.rabbitmq", "v1", &[("host", &format!("amqp://{host}"))]);
+    let mut holder = new_node(&double, &unmoved)?.ready()?;
+    let mut paused = new_node(&double, &unmoved)?.resource("b.yaml", &bus).ready()?;
+    assert!(saves(&paused, "a"));
+    paused.signal(Signal::SIGSTOP)?;
+    holder.stop()?;
+    let first = new_node(&double, &moved)?.ready()?;
+    assert!(saves(&first, "b"));
+    // These requests wait in the kernel, so they race the runtime's own discovery of the move.
+    let mut waiting = Vec::new();
+    for (request, body) in [
+        ("POST /v1.0/state/store", r#"[{"key": "c", "value": 1}]"#),
+        ("DELETE /v1.0/state/store/a", ""),
+        ("GET /v1.0/state/store/b", ""),
+        ("POST /v1.0/publish/bus/orders", "1"),
+    ] {
+        let mut connection = Connection::open(paused.ports.http)?;
+        let head = format!("Host: localhost\r\nContent-Length: {}", body.len());
+        connection.raw(format!("{request} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes())?;
+        waiting.push((request, connection));
+    }
+    paused.signal(Signal::SIGCONT)?;
+    for (request, mut connection) in waiting {
+        let status = connection.response(false).map(|response| response.status).ok();
+        assert!(status.is_none_or(|status| status >= 500), "{request}: {status:?}");
+    }
+    assert_eq!(paused.wait(Duration::from_secs(60))?.code(), Some(74));
+    ensure!(paused.log().contains("store has moved to its external system"), "{}", paused.log());
+    assert!(has(&new_node(&double, &unmoved)?.ready()?, "b"));
+    let left =
+        new_node(&double, &store("store", &[("host", &host), ("embedded", "true")]))?.ready()?;
+    assert!(has(&left, "a") && !has(&left, "c"));
+    Ok(())
+}
+
+#[test]
+fn a_store_that_has_changed_since_its_copy_moves_only_after_another() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let unmoved = store("store", &[("host", &host)]);
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    let mut missed = new_node(&double, &unmoved)?.ready()?;
+    assert!(saves(&missed, "kept") && saves(&missed, "gone"));
+    assert_eq!(missed.post(COUNTER, &json!({"add": 7}))?.status, 204);
+    copy(&double, &unmoved, "")?;
+    assert!(saves(&missed, "new"));
+    for path in ["/v1.0/state/store/gone", COUNTER] {
+        assert_eq!(missed.send("DELETE", path, &[], b"")?.status, 204);
+    }
+    missed.kill()?;
+
+    // The first start has recorded the move, so the second would follow it.
+    for document in [&moved, &unmoved] {
+        ensure_refused(new_node(&double, document)?, "is incomplete or out of date")?;
+    }
+    assert_eq!(copy(&double, &unmoved, "")?["deleted"], 2);
+    let node = new_node(&double, &moved)?.ready()?;
+    assert!(has(&node, "kept") && has(&node, "new") && !has(&node, "gone"));
+    assert_eq!(node.get(COUNTER)?.json()["value"], 0);
+    Ok(())
+}
+
+#[test]
+fn a_failed_copy_stops_a_move_to_another_host_unless_that_is_allowed() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    // Only the double reads this address.
+    let moved = store("store", &[("host", "db.invalid:27017"), ("embedded", "false")]);
+    let mut node = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
+    let with_lifetime = format!("{COUNTER}?metadata.ttlInSeconds=600");
+    assert_eq!(node.post(&with_lifetime, &json!({"add": 1}))?.status, 204);
+    node.stop()?;
+    assert!(copy(&double, &moved, "").unwrap_err().to_string().contains("has a lifetime"));
+
+    // Unlike a new node, these remember that the embedded store has stood in.
+    let start = || double.runtime().data(&double.folder.join("data")).resource("c.yaml", &moved);
+    ensure_refused(start(), "is incomplete or out of date")?;
+    assert!(saves(&start().switch("--allow-leftovers").ready()?, "a"));
+    assert!(has(&start().ready()?, "a"));
+    Ok(())
+}
+
+#[test]
+fn a_broker_moves_only_once_its_events_are_handled() -> Result<()> {
+    let double = Double::new()?;
+    let url = format!("tcp://127.0.0.1:{}", ports::free());
+    let bus = |more: &[(&str, &str)]| {
+        component("bus", "pubsub.mqtt3", "v1", &[&[("url", &*url)], more].concat())
+    };
+    let moved = bus(&[("embedded", "false")]);
+    let list = subscriptions("bus", &["orders"]);
+    let app = App::start(move |request| match request.path.as_str() {
+        "/dapr/subscribe" => Reply::json(&list),
+        _ => Reply::verdict("SUCCESS"),
+    })?;
+    let subscriber = || new_node(&double, &bus(&[]))?.app_port(app.port).ready();
+    let mut first = subscriber()?;
+    eventually("the subscription", || first.log().find(r#""msg":"subscribed""#));
+    first.stop()?;
+    let mut publisher = new_node(&double, &bus(&[]))?.ready()?;
+    assert_eq!(publisher.post("/v1.0/publish/bus/orders", &json!(1))?.status, 204);
+    publisher.stop()?;
+    ensure_refused(
+        new_node(&double, &moved)?,
+        "the group shop has not handled all events of orders",
+    )?;
+
+    let mut second = subscriber()?;
+    drop(app.wait_for("/on/orders", 1));
+    second.stop()?;
+    new_node(&double, &moved)?.ready()?;
+    Ok(())
+}
+
+#[test]
+fn an_idle_instance_of_an_isolated_namespace_ends_after_a_move() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let start = |entries: &[(&str, &str)]| {
+        let document = store("store", &[&[("host", &*host)], entries].concat());
+        anyhow::Ok(new_node(&double, &document)?.environment("NAMESPACE", "eu"))
+    };
+    let holder = new_node(&double, "")?.ready()?;
+    outrigger(&format!("namespace create eu --data-dir {}", holder.data.display()), &[])?;
+    let mut paused = start(&[])?.ready()?;
+    assert!(saves(&paused, "a"));
+    paused.signal(Signal::SIGSTOP)?;
+    let _first = start(&[("embedded", "false")])?.ready()?;
+    paused.signal(Signal::SIGCONT)?;
+    assert_eq!(paused.wait(Duration::from_secs(60))?.code(), Some(74));
+    Ok(())
+}
