@@ -112,11 +112,15 @@ fn a_store_that_has_changed_since_its_copy_moves_only_after_another() -> Result<
     }
     missed.kill()?;
 
-    // The first start has recorded the move, so the second would follow it.
-    for document in [&moved, &unmoved] {
-        ensure_refused(new_node(&double, document)?, "is incomplete or out of date")?;
-    }
-    assert_eq!(copy(&double, &unmoved, "")?["deleted"], 2);
+    ensure_refused(new_node(&double, &moved)?, "the last write of")?;
+    assert_eq!(copy(&double, &unmoved, "")?["extra"], 2);
+    assert_eq!(copy(&double, &unmoved, "--prune --dry-run")?["deleted"], 2);
+    ensure_refused(new_node(&double, &moved)?, "embedded:store store --prune")?;
+    // A refusal leaves the embedded store in use.
+    let mut again = new_node(&double, &unmoved)?.ready()?;
+    assert!(!has(&again, "gone"));
+    again.stop()?;
+    assert_eq!(copy(&double, &unmoved, "--prune")?["deleted"], 2);
     let node = new_node(&double, &moved)?.ready()?;
     assert!(has(&node, "kept") && has(&node, "new") && !has(&node, "gone"));
     assert_eq!(node.get(COUNTER)?.json()["value"], 0);
@@ -191,5 +195,6 @@ fn an_idle_instance_of_an_isolated_namespace_ends_after_a_move() -> Result<()> {
     let _first = start(&[("embedded", "false")])?.ready()?;
     paused.signal(Signal::SIGCONT)?;
     assert_eq!(paused.wait(Duration::from_secs(60))?.code(), Some(74));
+    ensure!(paused.log().contains("store has moved to its external system"), "{}", paused.log());
     Ok(())
 }

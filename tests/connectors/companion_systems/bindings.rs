@@ -133,11 +133,11 @@ fn aws_keeps_files_and_items_and_carries_events() -> Result<()> {
     keeps_files(moto.component("tried", "bindings.aws.s3", &bucket), &json!({"key": "a"}))?;
     let node = sidecar(&[moto.component("tried", "bindings.aws.s3", &bucket)])?.ready()?;
     invoke(&node, "create", &json!("/w=="), &json!({"key": "binary", "decodeBase64": "true"}))?;
-    invoke(&node, "create", &json!("café"), &json!({"key": "text"}))?;
+    invoke(&node, "create", &json!("caf\u{e9}"), &json!({"key": "text"}))?;
     let both = json!({"items": [{"key": "binary"}, {"key": "text"}]});
     let found = invoke(&node, "bulkGet", &both, &json!({}))?.json();
     assert!(found[0]["error"].is_string() && found[0]["data"].is_null(), "{found}");
-    assert_eq!(found[1], json!({"key": "text", "data": "café"}));
+    assert_eq!(found[1], json!({"key": "text", "data": "caf\u{e9}"}));
 
     let queue = json!({"QueueName": "orders", "Attributes": {"VisibilityTimeout": "2"}});
     moto.aws("sqs", "AmazonSQS.CreateQueue", &queue)?;

@@ -1,7 +1,7 @@
 //! [`Manifest`]: which rows of a stand-in `state copy` has copied to its external system, and as of which revision.
 //!
-//! With it, a later copy finds the rows that were deleted since, even if the external system cannot list its keys. And the
-//! [move](super::moves) is refused unless the copy is complete and current.
+//! The [move](super::moves) is refused unless the copy is complete and current. The external systems of stand-ins cannot list their
+//! keys, so `--prune` also finds the deleted rows here.
 
 use super::{backend::Backend, moves::is_state_store, stand_in};
 use crate::{Node, leftovers::LEFT_BEHIND, settings::app::AppSettings, state_stores::app_of_actor};
@@ -12,7 +12,7 @@ use outrigger_keyspace::{
     Direction, KeyRange, Level, Page, Record, Snapshot, Space, StoreFault, Table, Write,
 };
 use outrigger_resources::{Body, Component};
-use outrigger_server::{factory::EMBEDDED, idempotency::digest};
+use outrigger_server::{factory::unusable, idempotency::digest};
 use outrigger_state::Row;
 use std::time::Duration;
 
@@ -34,6 +34,13 @@ struct Note {
     copied_as_of: u64,
 }
 
+/// A row whose last change has not been copied.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Uncopied {
+    row: Row,
+    is_deleted: bool,
+}
+
 /// The notes of one component.
 #[derive(Debug)]
 pub struct Manifest {
@@ -45,9 +52,9 @@ pub struct Manifest {
 }
 
 impl Node {
-    /// To be called before the embedded data of the state store `name` is copied to the component of that name. `None` if no move
-    /// awaits that copy.
-    pub async fn begin_copy_for_move(
+    /// The manifest for a copy of the embedded data of the state store `name` to the component of that name. `None` if no move awaits
+    /// that copy.
+    pub async fn manifest_for_move(
         &self,
         app: &AppSettings,
         name: &str,
@@ -61,19 +68,11 @@ impl Node {
         let component = (loaded.components(&app.id, &app.namespace).into_iter().chain(of_any_app))
             .find(|it| it.head.name == name && is_state_store(it));
         let Some(component) = component else { return Ok(None) };
-        let mut manifest = Manifest::of(&self.engines.space(Backend::Engine)?, component);
-        let not_noted = |fault: StoreFault| {
-            let what = "the copy cannot be noted in the embedded store";
-            Failure::new("OUTR-0030", Exit::Failed, what).why(fault)
-        };
+        let manifest = Manifest::of(&self.engines.space(Backend::Engine)?, component);
         // A move that is recorded, but was refused for its copy, has kept its manifest.
         let is_awaited = stand_in::is_embedded(&manifest.space, component).await?
-            || manifest.has_begun().await.map_err(not_noted)?;
-        if !is_awaited {
-            return Ok(None);
-        }
-        manifest.begin().await.map_err(not_noted)?;
-        Ok(Some(manifest))
+            || manifest.has_begun().await.map_err(|fault| unusable(component, &fault))?;
+        Ok(is_awaited.then_some(manifest))
     }
 }
 
@@ -83,7 +82,8 @@ impl Manifest {
         Self { space: space.clone(), name, type_name, began_at: 0 }
     }
 
-    async fn begin(&mut self) -> Result<(), StoreFault> {
+    /// Notes that a copy begins. From now on, a move needs a complete one.
+    pub async fn begin(&mut self) -> Result<(), StoreFault> {
         let begun = self.put(BEGUN, &Note::default(), None);
         self.began_at = self.space.write(vec![begun]).await?.revision;
         Ok(())
@@ -143,8 +143,7 @@ impl Manifest {
         Ok(Some(deleted.map(|(key, _)| Row::at(key)).collect::<Result<_, _>>()?))
     }
 
-    /// A row whose last write or deletion has not been copied.
-    pub(super) async fn find_uncopied(&self) -> Result<Option<Row>, StoreFault> {
+    pub(super) async fn find_uncopied(&self) -> Result<Option<Uncopied>, StoreFault> {
         for mut rows in Row::ranges(&self.name).map(Some) {
             loop {
                 let snapshot = self.space.snapshot(Level::Linearizable).await?;
@@ -153,7 +152,7 @@ impl Manifest {
                 for (row, note) in page.entries.iter().zip(snapshot.get_many(&keys).await?) {
                     let note = note.map(|it| NOTES.decode(it.bytes)).transpose()?;
                     if note.is_none_or(|note| note.copied_as_of < row.value.revision) {
-                        return Ok(Some(Row::at(&row.key)?));
+                        return Ok(Some(Uncopied { row: Row::at(&row.key)?, is_deleted: false }));
                     }
                 }
             }
@@ -161,7 +160,7 @@ impl Manifest {
         let mut notes = self.notes();
         while let Some(mut deleted) = self.next_deleted(&mut notes).await? {
             if let Some(row) = deleted.pop() {
-                return Ok(Some(row));
+                return Ok(Some(Uncopied { row, is_deleted: true }));
             }
         }
         Ok(None)
@@ -208,11 +207,15 @@ async fn take_page(
     Ok(Some(page))
 }
 
-/// The refusal of a move that would leave `row` behind.
-pub(super) fn not_copied(component: &Component, row: &Row) -> Failure {
+/// The refusal of a move that would leave a change behind.
+pub(super) fn not_copied(component: &Component, uncopied: &Uncopied) -> Failure {
     let name = &component.head.name;
-    let copy = format!("outrigger state copy embedded:{name} {name}");
-    let remedy = match app_of_actor(row.key()).map(AppName::from_storage_name) {
+    let mut copy = format!("outrigger state copy embedded:{name} {name}");
+    if uncopied.is_deleted {
+        copy.push_str(" --prune");
+    }
+    let key = uncopied.row.key();
+    let remedy = match app_of_actor(key).map(AppName::from_storage_name) {
         Some(app) => format!(
             "run `NAMESPACE={} {copy} --app-id {}`, since each app copies its own actors",
             app.namespace(),
@@ -220,16 +223,11 @@ pub(super) fn not_copied(component: &Component, row: &Row) -> Failure {
         ),
         None => format!("run `{copy}` until it succeeds, without --keep-existing"),
     };
+    let change = if uncopied.is_deleted { "deletion" } else { "last write" };
     let what = format!("the copy of {name} in its external system is incomplete or out of date");
     Failure::new(LEFT_BEHIND, Exit::Failed, what)
-        .why(format!(
-            "the last change of {:.200?} in the embedded store has not been copied",
-            row.key()
-        ))
+        .why(format!("the {change} of {key:.200?} in the embedded store has not been copied"))
         .help(remedy)
-        .help(format!(
-            "until then, only the entry {EMBEDDED}: \"true\" lets an app use the embedded data"
-        ))
         .help("or start with --allow-leftovers, to go on without the missing changes")
 }
 

@@ -6,7 +6,7 @@
 
 use super::{
     backend::{self, Choice},
-    manifest::{self, Manifest},
+    manifest::{self, Manifest, Uncopied},
     stand_in::{RecordError, asks_to_move, choose_external, folder_line, has_data, wait_for_store},
 };
 use crate::{
@@ -22,7 +22,6 @@ use outrigger_events::find_waiting_group;
 use outrigger_keyspace::{CommitError, Level, Space, StoreFault, TransactError};
 use outrigger_resources::{Component, type_catalog::Block};
 use outrigger_server::factory::{Backend, EMBEDDED, unusable};
-use outrigger_state::Row;
 use std::time::Duration;
 
 /// How long a registered runtime must be silent before a move goes ahead without it.
@@ -51,7 +50,7 @@ pub(crate) async fn record_external(
     components: &[Component],
     occasion: Occasion,
 ) -> Result<(), Failure> {
-    // Brokers come first. If one is refused, the apps can still run with their earlier files.
+    // Brokers come first: their refusal asks the user to run the apps again.
     let (stores, brokers): (Vec<_>, Vec<_>) = components.iter().partition(|it| is_state_store(it));
     for component in brokers.into_iter().chain(stores) {
         match node.engines.space(Backend::Engine) {
@@ -103,7 +102,11 @@ async fn record_one(
                     node.engines.served_externally().remember(&folder_line(component));
                     return Ok(());
                 }
-                Ok(Some(row)) => return Err(manifest::not_copied(component, &row)),
+                Ok(Some(uncopied)) => {
+                    return Err(manifest::not_copied(component, &uncopied).help(format!(
+                        "the move is recorded, so only the entry {EMBEDDED}: \"true\" lets an app use the embedded data"
+                    )));
+                }
                 Err(fault @ StoreFault::Damaged(_)) => return Err(unusable(component, &fault)),
                 Err(fault) => RecordError::Refused(fault.into()),
             },
@@ -125,20 +128,20 @@ async fn record_one(
 
 /// Deletes the manifest of the copy of `component`, unless it shows a row that was not copied. Returns that row.
 ///
-/// The move is recorded before this. So the fence lets no write follow the comparison, and one more copy is enough.
+/// This repeats the check before the move, since a missed runtime could write until the record closed the fence.
 async fn close_manifest(
     node: &Node,
     space: &Space,
     component: &Component,
-) -> Result<Option<Row>, StoreFault> {
+) -> Result<Option<Uncopied>, StoreFault> {
     let manifest = Manifest::of(space, component);
     if !manifest.has_begun().await? {
         return Ok(None);
     }
     if !node.settings.allows_leftovers
-        && let Some(row) = manifest.find_uncopied().await?
+        && let Some(uncopied) = manifest.find_uncopied().await?
     {
-        return Ok(Some(row));
+        return Ok(Some(uncopied));
     }
     manifest.clear().await?;
     Ok(None)
@@ -150,7 +153,7 @@ async fn check_before_move(
     component: &Component,
 ) -> Result<(), Failure> {
     if is_state_store(component) {
-        check_has_copy(node, space, component).await
+        check_copy(node, space, component).await
     } else {
         refuse_waiting_events(space, component).await
     }
@@ -166,16 +169,21 @@ async fn refuse_waiting_events(space: &Space, component: &Component) -> Result<(
     Err(Failure::new(LEFT_BEHIND, Exit::Failed, what)
         .why(format!("the group {group} has not handled all events of {topic}, and events are not copied"))
         .help(format!("start the apps without the entry {EMBEDDED}: \"false\" until `outrigger topic show {name} {topic}` shows no lag"))
+        .help(format!("if nobody reads as that group any more, run `outrigger topic delete-group {name} {topic} {group}` meanwhile"))
         .help("or start with --allow-leftovers, to go on without those events"))
 }
 
-/// A move without a copy is refused only on request, since the embedded data may be that of a trial.
-async fn check_has_copy(node: &Node, space: &Space, component: &Component) -> Result<(), Failure> {
-    let has_data = has_data(space, component).await.map_err(|it| unusable(component, &it))?;
-    let has_copy = Manifest::of(space, component).has_begun().await;
-    if !has_data || has_copy.map_err(|it| unusable(component, &it))? {
+async fn check_copy(node: &Node, space: &Space, component: &Component) -> Result<(), Failure> {
+    let manifest = Manifest::of(space, component);
+    let unread = |fault| unusable(component, &fault);
+    if manifest.has_begun().await.map_err(unread)? {
+        let uncopied = manifest.find_uncopied().await.map_err(unread)?;
+        return uncopied.map_or(Ok(()), |it| Err(manifest::not_copied(component, &it)));
+    }
+    if !has_data(space, component).await.map_err(|error| unusable(component, &error))? {
         return Ok(());
     }
+    // A move without any copy is refused only on request, since the embedded data may be that of a trial.
     let name = &component.head.name;
     let what = format!("{name} leaves the embedded store, but no copy of its data is known");
     let copy = format!("run `outrigger state copy embedded:{name} {name}`");

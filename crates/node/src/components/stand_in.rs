@@ -72,7 +72,7 @@ impl Builder<'_> {
     pub(super) fn fence(&mut self, component: &Component) {
         let engines = &self.node.engines;
         let name = &component.head.name;
-        engines.served_externally().remember(&stand_in_line(component));
+        engines.served_externally().remember(&self.stand_in_line(component));
         // The prefix is known, because that record has been read.
         let record = [engines.home.prefix(), IS_EXTERNAL.key(&key(component))].concat();
         let stand_in = engines.fence.add(name, record.into());
@@ -88,8 +88,13 @@ impl Builder<'_> {
             || self.keeps_first_choice(component) && self.node.feed().is_none())
             && self.may_have_stand_in(component);
         // The file may name another host by now. Asking the store would make every such component wait for it.
-        let is_leaving = asks_to_move(component) && folder.knows(&stand_in_line(component));
+        let is_leaving = asks_to_move(component) && folder.knows(&self.stand_in_line(component));
         (follows_record || is_leaving) && !folder.knows(&folder_line(component))
+    }
+
+    /// It names the app, since another one may have a component of the same name that was always on another host.
+    fn stand_in_line(&self, component: &Component) -> String {
+        format!("{} embedded {}", folder_line(component), self.assembly.storage_name())
     }
 
     fn keeps_first_choice(&self, component: &Component) -> bool {
@@ -246,10 +251,6 @@ pub(super) fn key(component: &Component) -> (String, String) {
 pub(super) fn folder_line(component: &Component) -> String {
     let (name, kind) = key(component);
     format!("{name} {kind}")
-}
-
-fn stand_in_line(component: &Component) -> String {
-    format!("{} embedded", folder_line(component))
 }
 
 fn deadline(space: &Space) -> Deadline {

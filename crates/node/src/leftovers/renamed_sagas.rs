@@ -10,7 +10,7 @@ use outrigger_command::failure::{Exit, Failure};
 use outrigger_events::api::PubsubComponent;
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::Space;
-use outrigger_resources::saga::{Trigger, WorkflowResource};
+use outrigger_resources::saga::{Definition, Trigger, WorkflowResource};
 use outrigger_sagas::api::renamed_triggers::{self, Hazard, RenamedTrigger};
 use outrigger_server::{Components, Host};
 use std::time::Duration;
@@ -50,11 +50,13 @@ pub(crate) async fn refuse_reload(
     new: &Components,
 ) -> Result<(), Failure> {
     let old = host.components.load_full();
+    let reply_topics = |it: &WorkflowResource| it.saga.as_ref().map(Definition::reply_topics);
     let is_unchanged = |it: &WorkflowResource| {
         old.workflows.iter().any(|known| {
             known.head.name == it.head.name
                 && known.head.annotations == it.head.annotations
                 && known.triggers == it.triggers
+                && reply_topics(known) == reply_topics(it)
         })
     };
     if new.workflows.iter().all(is_unchanged) {

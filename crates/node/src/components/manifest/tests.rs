@@ -1,6 +1,6 @@
 //! Which changes of an embedded store its manifest shows.
 
-use super::{Manifest, ROWS_PER_PAGE};
+use super::{Manifest, ROWS_PER_PAGE, Uncopied};
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::{Space, Write, memory::Memory};
 use outrigger_sim::SimWorld;
@@ -51,11 +51,14 @@ async fn a_write_is_uncopied_until_a_later_copy_has_finished_it() {
         let rows = [(row.clone(), None)];
         save(&manifest, &rows).await;
         manifest.note_copied(&rows).await.unwrap();
-        assert_eq!(manifest.find_uncopied().await, Ok(Some(row.clone())));
+        assert_eq!(
+            manifest.find_uncopied().await,
+            Ok(Some(Uncopied { row: row.clone(), is_deleted: false }))
+        );
 
         manifest.begin().await.unwrap();
         manifest.note_copying(&rows).await.unwrap();
-        assert_eq!(manifest.find_uncopied().await, Ok(Some(row)));
+        assert_eq!(manifest.find_uncopied().await, Ok(Some(Uncopied { row, is_deleted: false })));
         manifest.note_copied(&rows).await.unwrap();
         assert_eq!(manifest.find_uncopied().await, Ok(None));
     }
@@ -66,7 +69,10 @@ async fn a_deletion_is_uncopied_but_an_expiry_is_not() {
     for row in [entry("order"), entry("session"), Row::Counter("order".to_owned())] {
         let manifest = copied().await;
         manifest.write(vec![Write::Delete { key: row.stored_key("store") }]).await.unwrap();
-        assert_eq!(manifest.find_uncopied().await, Ok(Some(row.clone())));
+        assert_eq!(
+            manifest.find_uncopied().await,
+            Ok(Some(Uncopied { row: row.clone(), is_deleted: true }))
+        );
         manifest.note_deleted(&[row]).await.unwrap();
         manifest.space.world().sleep(2 * LIFETIME).await;
         assert_eq!(manifest.find_uncopied().await, Ok(None));

@@ -34,6 +34,7 @@ use std::{collections::BTreeSet, process::ExitCode, sync::Arc, time::Duration};
 
 /// Prefix of a component name that selects the component's entries in the embedded store.
 const EMBEDDED: &str = "embedded:";
+const MANIFEST: &str = "the manifest of the copy";
 /// How long a copy waits for write-back caches: their longest `flushInterval`, and time for the flush.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(90);
 
@@ -130,9 +131,12 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         if let Some(space) = node.space_of_caches(app)? {
             await_caches(&args, &space, &source.store).await?;
         }
-        let is_for_move = !args.dry_run && from.strip_prefix(EMBEDDED) == Some(to);
-        let manifest =
-            if is_for_move { Box::pin(node.begin_copy_for_move(app, to)).await? } else { None };
+        let is_for_move = from.strip_prefix(EMBEDDED) == Some(to) && !target.store.can_list();
+        let mut manifest =
+            if is_for_move { Box::pin(node.manifest_for_move(app, to)).await? } else { None };
+        if let Some(manifest) = manifest.as_mut().filter(|_| !args.dry_run) {
+            manifest.begin().await.map_err(|error| failed(MANIFEST, "written", &error))?;
+        }
         let mut copy = Copy {
             journal: Journal::open(node, &args, &source, &target).await?,
             manifest: manifest.as_ref(),
@@ -150,7 +154,6 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             has_actors: false,
         };
         Box::pin(copy.pass_over_source()).await?;
-        Box::pin(copy.pass_over_manifest()).await?;
         if !args.dry_run && copy.counts.read > 0 && target.encryption.primary.is_some() {
             update_mark(&target, to.trim_start_matches(EMBEDDED), Arc::clone(&copy.world) as _)
                 .await?;

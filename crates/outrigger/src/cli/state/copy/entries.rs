@@ -214,78 +214,32 @@ impl Copy<'_> {
     /// Deletes those of the target's counters that the source has not had.
     pub(super) async fn delete_counters(&mut self, mut keys: Vec<String>) -> Result<(), Failure> {
         let to = &self.args.to;
+        let store = &self.target.store;
         keys.retain(|key| self.counters_seen.insert(key.clone()));
         for key in keys {
             let exists = read_counter(self.target, to, &key).await?.value.is_some();
             if exists && self.count_missing(&key) {
-                self.delete_counter(&key).await?;
+                let (changes, also) =
+                    Tally::deletion((store, to.trim_start_matches(EMBEDDED)), &key)
+                        .map_err(|error| failed(to, "written", &error))?;
+                let deleted = store
+                    .apply_with(
+                        changes,
+                        Vec::new(),
+                        also,
+                        Deadline::after(&*self.world, WRITE_TIMEOUT),
+                    )
+                    .await;
+                deleted.map_err(|error| failed(to, "written", &error))?;
+                self.journal.write(vec![(&name_of_counter(&key), None)]).await?;
             }
         }
         Ok(())
-    }
-
-    async fn delete_counter(&self, key: &str) -> Result<(), Failure> {
-        let to = &self.args.to;
-        let store = &self.target.store;
-        let (changes, also) = Tally::deletion((store, to.trim_start_matches(EMBEDDED)), key)
-            .map_err(|error| failed(to, "written", &error))?;
-        let deadline = Deadline::after(&*self.world, WRITE_TIMEOUT);
-        let deleted = store.apply_with(changes, Vec::new(), also, deadline).await;
-        deleted.map_err(|error| failed(to, "written", &error))?;
-        self.journal.write(vec![(&name_of_counter(key), None)]).await
-    }
-
-    /// Deletes the target's `keys`, which an earlier run has copied, unless apps have changed them there.
-    pub(super) async fn delete_copied_values(&mut self, keys: Vec<String>) -> Result<(), Failure> {
-        let noted = self.journal.read(&keys).await?;
-        let found = read(self.target, &self.args.to, &keys).await?;
-        let mut changes = Vec::new();
-        let mut notes = Vec::new();
-        for ((key, found), noted) in keys.iter().zip(found).zip(noted) {
-            let Some(found) = found else { continue };
-            if self.count_deletion(key, &note_of(&found), noted.as_ref()) {
-                let delete = Delete::new(key);
-                let has_etags = self.target.store.has_etags();
-                changes.push(Change::Delete(if has_etags {
-                    delete.if_match(&found.etag)
-                } else {
-                    delete
-                }));
-                notes.push((&**key, None));
-            }
-        }
-        if !self.write(changes).await? {
-            return Err(too_busy(&self.args.to));
-        }
-        self.journal.write(notes).await
-    }
-
-    /// The same for a counter. One that has other rows left in the source has been copied like any other.
-    pub(super) async fn delete_copied_counter(&mut self, key: &str) -> Result<(), Failure> {
-        if !self.counters_seen.insert(key.to_owned()) {
-            return Ok(());
-        }
-        let noted = self.journal.read(&[name_of_counter(key)]).await?.pop().flatten();
-        let found = note_of_counter(&read_counter(self.target, &self.args.to, key).await?);
-        if found.is_some_and(|found| self.count_deletion(key, &found, noted.as_ref())) {
-            self.delete_counter(key).await?;
-        }
-        Ok(())
-    }
-
-    /// Counts an entry that the source has deleted since its copy, and returns whether to delete it in the target.
-    fn count_deletion(&mut self, key: &str, found: &Note, noted: Option<&Bytes>) -> bool {
-        let fate = self.fate(Some(found), noted);
-        match fate {
-            Fate::Written => self.counts.deleted += 1,
-            Fate::Same | Fate::Kept | Fate::Newer => self.count(key, fate),
-        }
-        fate == Fate::Written
     }
 }
 
 /// The stored items of `keys`. A key that the store cannot have counts as absent.
-async fn read(
+pub(super) async fn read(
     open: &OpenStateStore,
     name: &str,
     keys: &[String],
@@ -326,7 +280,7 @@ fn name_of_counter(counter: &str) -> String {
     StoredKey::CounterPart { counter, number: 0 }.to_string()
 }
 
-fn prefix_of(key: &str) -> &str {
+pub(super) fn prefix_of(key: &str) -> &str {
     &key[..key.find(KEY_SEPARATOR).map_or(0, |at| at + KEY_SEPARATOR.len())]
 }
 

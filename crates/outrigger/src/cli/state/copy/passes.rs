@@ -1,23 +1,22 @@
-//! The passes of a copy: over the source for what differs, and over the manifest and the target for what the source no longer has.
+//! The two passes of a copy: over the source for what differs, and over the target for what the source no longer has.
 
 use super::{
     super::bulk::{PROGRESS_EVERY, decrypt, failed},
-    Copy, Counts, EMBEDDED,
+    Copy, Counts, EMBEDDED, MANIFEST,
+    entries::{prefix_of, read},
 };
 use outrigger_command::{
     failure::{Exit, Failure},
     output,
 };
 use outrigger_kernel::{Wall, World};
-use outrigger_node::state_stores::OpenStateStore;
+use outrigger_node::state_stores::{Manifest, OpenStateStore};
 use outrigger_state::{AnyStore, Listed, Row, StoredKey};
 use std::{collections::BTreeMap, time::Duration};
 
 /// How many keys of waiting events are looked at again at the end, and how long they have to be published.
 const WAITING_SAMPLE: usize = 16;
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(2);
-
-const MANIFEST: &str = "the manifest of the copy";
 
 /// What a copy does with a key.
 enum Treatment<'a> {
@@ -131,20 +130,22 @@ impl Copy<'_> {
         counters: Vec<String>,
     ) -> Result<(), Failure> {
         let not_noted = |error| failed(MANIFEST, "written", &error);
-        if let Some(manifest) = self.manifest {
+        let manifest = self.manifest.filter(|_| !self.args.dry_run);
+        if let Some(manifest) = manifest {
             manifest.note_copying(rows).await.map_err(not_noted)?;
         }
         self.copy_counters(counters).await?;
         self.copy_values(values).await?;
-        if let Some(manifest) = self.manifest.filter(|_| self.counts.is_exact()) {
+        // The counts do not say which rows still differ, so no later row counts as copied.
+        if let Some(manifest) = manifest.filter(|_| self.counts.is_exact()) {
             manifest.note_copied(rows).await.map_err(not_noted)?;
         }
         Ok(())
     }
 
-    /// Deletes from the target what an earlier run has copied there, and a stand-in has deleted since.
-    pub(super) async fn pass_over_manifest(&mut self) -> Result<(), Failure> {
-        let Self { source, target, manifest: Some(manifest), .. } = *self else { return Ok(()) };
+    /// The pass over a target that cannot list its keys: the manifest knows those that the source has had.
+    async fn pass_over_manifest(&mut self, manifest: &Manifest) -> Result<(), Failure> {
+        let Self { args, source, target, .. } = *self;
         let mut notes = manifest.notes();
         while let Some(deleted) = manifest
             .next_deleted(&mut notes)
@@ -152,22 +153,34 @@ impl Copy<'_> {
             .map_err(|error| failed(MANIFEST, "read", &error))?
         {
             let mut rows = Vec::new();
-            let mut values = Vec::new();
+            let mut keys = Vec::new();
+            let mut counters = Vec::new();
             for row in deleted {
                 let treatment = match &row {
                     Row::Entry(key) => Treatment::of(key, source, target),
                     Row::Counter(key) => Treatment::PartOf(key),
                 };
                 match treatment {
-                    Treatment::Value(in_target) => values.push(in_target),
-                    Treatment::PartOf(counter) => self.delete_copied_counter(counter).await?,
+                    Treatment::Value(in_target) => keys.push((row.key().to_owned(), in_target)),
+                    Treatment::PartOf(counter) => counters.push(counter.to_owned()),
                     Treatment::LeftOut(_) => continue,
                     Treatment::InboxId(_) | Treatment::Outbox | Treatment::Skipped => {}
                 }
                 rows.push(row);
             }
-            self.delete_copied_values(values).await?;
-            if self.counts.is_exact() {
+            let (in_source, in_target): (Vec<_>, Vec<_>) = keys.into_iter().unzip();
+            // The source may have no other key with such a prefix left.
+            let prefixes = in_target.iter().chain(&counters).map(|key| prefix_of(key).to_owned());
+            self.prefixes.extend(prefixes);
+            let found = read(target, &args.to, &in_target).await?;
+            let found = in_target
+                .into_iter()
+                .zip(found)
+                .map(|(key, item)| Some(Listed { key, item: item? }));
+            let values = in_source.into_iter().zip(found).filter_map(|(key, it)| Some((key, it?)));
+            self.delete_counters(counters).await?;
+            self.delete_values(values.collect()).await?;
+            if args.prune && !args.dry_run {
                 let noted = manifest.note_deleted(&rows).await;
                 noted.map_err(|error| failed(MANIFEST, "written", &error))?;
             }
@@ -176,18 +189,21 @@ impl Copy<'_> {
     }
 
     pub(super) async fn pass_over_target(&mut self) -> Result<(), Failure> {
-        let Self { args, source, target, prefix, .. } = *self;
-        if !target.store.can_list() {
-            if self.manifest.is_none() {
-                let to = &args.to;
-                output::note(&format!("{to} cannot list its keys, so nothing is deleted there."));
-            }
+        let Self { args, source, target, prefix, manifest, .. } = *self;
+        if !target.store.can_list() && manifest.is_none() {
+            output::note(&format!(
+                "{} cannot list its keys, so nothing is deleted there.",
+                args.to
+            ));
             return Ok(());
         }
         if args.prune && self.counts.read == 0 {
             let what = format!("{} has no entries, so --prune deletes nothing", args.from);
             return Err(Failure::new("OUTR-0030", Exit::Failed, what)
                 .help("check its address and its database"));
+        }
+        if let Some(manifest) = manifest {
+            return self.pass_over_manifest(manifest).await;
         }
         // The actors of the target may be those that the source has in another namespace.
         let keeps_actors = !self.has_actors && !self.left_out.is_empty();
