@@ -4,7 +4,7 @@ use super::{double::Double, ensure_refused, has, saves, store, upgrades::new_nod
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use outrigger_tests::{
-    App, Reply, app::subscriptions, components::component, eventually, http::Connection,
+    App, Reply, Start, app::subscriptions, components::component, eventually, http::Connection,
     orders::outrigger, ports,
 };
 use serde_json::{Value, json};
@@ -115,7 +115,7 @@ fn a_store_that_has_changed_since_its_copy_moves_only_after_another() -> Result<
     ensure_refused(new_node(&double, &moved)?, "the last write of")?;
     assert_eq!(copy(&double, &unmoved, "")?["extra"], 2);
     assert_eq!(copy(&double, &unmoved, "--prune --dry-run")?["deleted"], 2);
-    ensure_refused(new_node(&double, &moved)?, "embedded:store store --prune")?;
+    ensure_refused(new_node(&double, &moved)?, "embedded:store store --app-id shop --prune")?;
     // A refusal leaves the embedded store in use.
     let mut again = new_node(&double, &unmoved)?.ready()?;
     assert!(!has(&again, "gone"));
@@ -141,9 +141,36 @@ fn a_failed_copy_stops_a_move_to_another_host_unless_that_is_allowed() -> Result
 
     // Unlike a new node, these remember that the embedded store has stood in.
     let start = || double.runtime().data(&double.folder.join("data")).resource("c.yaml", &moved);
-    ensure_refused(start(), "is incomplete or out of date")?;
+    ensure_refused(start(), "has not been copied")?;
     assert!(saves(&start().switch("--allow-leftovers").ready()?, "a"));
     assert!(has(&start().ready()?, "a"));
+    Ok(())
+}
+
+#[test]
+fn each_app_needs_a_copy_to_its_own_database() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let document = |database: &str, more: &[(&str, &str)]| {
+        store("store", &[&[("host", &*host), ("databaseName", database)], more].concat())
+    };
+    let start = |app: &str, more: &[(&str, &str)]| {
+        let start = Start::sidecar(app).environment("OUTRIGGER_COMPONENTS_PROGRAM", double.path());
+        let start = start.data(&double.folder.join("data")).flag("--components", "auto");
+        start.resource("c.yaml", &document(app, more))
+    };
+    for app in ["shop", "cars"] {
+        let mut node = start(app, &[]).ready()?;
+        assert!(saves(&node, "a"));
+        node.stop()?;
+    }
+    copy(&double, &document("shop", &[]), "")?;
+    let moved = [("embedded", "false")];
+    let _shop = start("shop", &moved).ready()?;
+    // Without the entry, it follows the record that the other app has made.
+    ensure_refused(start("cars", &[]), "embedded:store store --app-id cars")?;
+    copy(&double, &document("cars", &[]), "")?;
+    assert!(has(&start("cars", &moved).ready()?, "a"));
     Ok(())
 }
 
@@ -165,7 +192,9 @@ fn a_broker_moves_only_once_its_events_are_handled() -> Result<()> {
     eventually("the subscription", || first.log().find(r#""msg":"subscribed""#));
     first.stop()?;
     let mut publisher = new_node(&double, &bus(&[]))?.ready()?;
-    assert_eq!(publisher.post("/v1.0/publish/bus/orders", &json!(1))?.status, 204);
+    for topic in ["orders", "unread"] {
+        assert_eq!(publisher.post(&format!("/v1.0/publish/bus/{topic}"), &json!(1))?.status, 204);
+    }
     publisher.stop()?;
     ensure_refused(
         new_node(&double, &moved)?,
@@ -175,7 +204,10 @@ fn a_broker_moves_only_once_its_events_are_handled() -> Result<()> {
     let mut second = subscriber()?;
     drop(app.wait_for("/on/orders", 1));
     second.stop()?;
-    new_node(&double, &moved)?.ready()?;
+    const UNREAD: &str = "the topic unread has events";
+    ensure_refused(new_node(&double, &moved)?.switch("--strict-resources"), UNREAD)?;
+    let node = new_node(&double, &moved)?.ready()?;
+    ensure!(node.log().contains(UNREAD), "{}", node.log());
     Ok(())
 }
 

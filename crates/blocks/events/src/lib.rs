@@ -155,7 +155,7 @@ pub use stats::{DispatchStats, GroupStats, TopicStats};
 pub use subscription::{
     Batch, Left, REPLY_GROUP, SubscribeOptions, SubscriptionHandle, TAIL_GROUP,
 };
-pub use survey::{find_waiting_group, is_broker_used};
+pub use survey::{find_unread_topic, find_waiting_group, is_broker_used};
 pub use tables::{id as message_id, parse_id as parse_message_id};
 pub use topic_log::TopicLog;
 

@@ -15,7 +15,7 @@ use outrigger_keyspace::{
 };
 use outrigger_server::problems::stored_apps;
 use outrigger_work::{Limit, Row, Scan};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many groups, and how many topics, are read.
 const NAMES_MAX: Limit = Limit { rows: 10_000, bytes: 4 << 20 };
@@ -95,6 +95,44 @@ pub async fn find_waiting_group(
         }
     }
     Ok(None)
+}
+
+/// A topic of the embedded broker called `broker` that has events, but no group.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn find_unread_topic(
+    snapshot: &dyn Snapshot,
+    broker: &str,
+) -> Result<Option<String>, StoreFault> {
+    let groups = groups(snapshot, Some(broker)).await?;
+    let readers = groups.iter().filter(|it| !it.group.starts_with(TAIL_GROUP));
+    let read = BTreeSet::from_iter(readers.map(|it| &it.topic));
+    let mut topics =
+        Scan::new(snapshot, &TOPICS, of_broker(&TOPICS, Some(broker))).limit(NAMES_MAX);
+    while let Some(Row { key: (_, topic), .. }) = topics.next().await? {
+        if !read.contains(&topic) && has_events(snapshot, broker, &topic).await? {
+            return Ok(Some(topic));
+        }
+    }
+    Ok(None)
+}
+
+async fn has_events(
+    snapshot: &dyn Snapshot,
+    broker: &str,
+    topic: &str,
+) -> Result<bool, StoreFault> {
+    let trim = read(snapshot, &TRIMS, &(broker.to_owned(), topic.to_owned(), PARTITION)).await?;
+    let range = TopicKeys::new(broker, topic).between(trim.start().0, None);
+    let mut rows = Scan::new(snapshot, &STORED_MESSAGES, range).backward().limit(LETTERS_MAX);
+    while let Some(row) = rows.next().await? {
+        // A dead letter that was redriven or discarded leaves an empty row.
+        if Message::decode_record(row.value.0).is_ok_and(|it| it != Message::default()) {
+            return Ok(true);
+        }
+    }
+    Ok(rows.has_more())
 }
 
 /// The groups of `broker`, or of all brokers.

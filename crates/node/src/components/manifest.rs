@@ -4,24 +4,24 @@
 //! keys, so `--prune` also finds the deleted rows here.
 
 use super::{backend::Backend, moves::is_state_store, stand_in};
-use crate::{Node, leftovers::LEFT_BEHIND, settings::app::AppSettings, state_stores::app_of_actor};
+use crate::{Node, settings::app::AppSettings, state_stores::app_of_actor};
 use bytes::Bytes;
-use outrigger_command::failure::{Exit, Failure};
-use outrigger_kernel::{AppName, Wall};
+use outrigger_command::failure::Failure;
+use outrigger_kernel::Wall;
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Page, Record, Snapshot, Space, StoreFault, Table, Write,
 };
 use outrigger_resources::{Body, Component};
 use outrigger_server::{factory::unusable, idempotency::digest};
-use outrigger_state::Row;
+use outrigger_state::{AnyStore, Row};
 use std::time::Duration;
 
-/// By a component's name, its type, and the digest of a row's key, which may itself be as long as a key can be.
-const NOTES: Table<(String, String, Bytes), Note> = Table::new(0x1501);
+/// By a component's name and type, the location of the copy, and the digest of a row's key, which may be as long as a key can be.
+const NOTES: Table<(String, String, String, Bytes), Note> = Table::new(0x1501);
 /// Stands in place of a digest in the note which says that a copy has begun. It sorts first.
 const BEGUN: Bytes = Bytes::new();
 
-/// How long the notes stay if no move follows.
+/// How long the notes stay. A move does not delete them, since each app checks them at its own start.
 const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 const ROWS_PER_PAGE: usize = 250;
 
@@ -37,27 +37,29 @@ struct Note {
 /// A row whose last change has not been copied.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Uncopied {
-    row: Row,
-    is_deleted: bool,
+    pub(super) row: Row,
+    pub(super) is_deleted: bool,
 }
 
-/// The notes of one component.
+/// The notes of the copies of one component to one location.
 #[derive(Debug)]
 pub struct Manifest {
     space: Space,
     name: String,
     type_name: String,
+    location: String,
     /// The revision at which the copy of this process began.
     began_at: u64,
 }
 
 impl Node {
-    /// The manifest for a copy of the embedded data of the state store `name` to the component of that name. `None` if no move awaits
-    /// that copy.
+    /// The manifest for a copy of the embedded data of the state store `name` to `target`, which is the component of that name. `None` if
+    /// no move awaits that copy.
     pub async fn manifest_for_move(
         &self,
         app: &AppSettings,
         name: &str,
+        target: &AnyStore,
     ) -> Result<Option<Manifest>, Failure> {
         let loaded = self.resources.read(&app.resources);
         // The command ignores scopes, if the app has no component of that name.
@@ -68,18 +70,27 @@ impl Node {
         let component = (loaded.components(&app.id, &app.namespace).into_iter().chain(of_any_app))
             .find(|it| it.head.name == name && is_state_store(it));
         let Some(component) = component else { return Ok(None) };
-        let manifest = Manifest::of(&self.engines.space(Backend::Engine)?, component);
-        // A move that is recorded, but was refused for its copy, has kept its manifest.
-        let is_awaited = stand_in::is_embedded(&manifest.space, component).await?
-            || manifest.has_begun().await.map_err(|fault| unusable(component, &fault))?;
+        let space = self.engines.space(Backend::Engine)?;
+        let manifest = Manifest::of(&space, component, location_of(target));
+        // After one app has recorded the move, another may still be refused for its copy.
+        let is_awaited = stand_in::is_embedded(&space, component).await?
+            || manifest.any_location().await.map_err(|it| unusable(component, &it))?.is_some();
         Ok(is_awaited.then_some(manifest))
     }
 }
 
+/// The server and the database of `store`, if it names them.
+pub(super) fn location_of(store: &AnyStore) -> &str {
+    match store {
+        AnyStore::External(store) => store.location().unwrap_or_default(),
+        AnyStore::Embedded(_) => "",
+    }
+}
+
 impl Manifest {
-    pub(super) fn of(space: &Space, component: &Component) -> Self {
+    pub(super) fn of(space: &Space, component: &Component, location: &str) -> Self {
         let (name, type_name) = stand_in::key(component);
-        Self { space: space.clone(), name, type_name, began_at: 0 }
+        Self { space: space.clone(), name, type_name, location: location.to_owned(), began_at: 0 }
     }
 
     /// Notes that a copy begins. From now on, a move needs a complete one.
@@ -92,6 +103,15 @@ impl Manifest {
     pub(super) async fn has_begun(&self) -> Result<bool, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         Ok(snapshot.get(&self.key(BEGUN)).await?.is_some())
+    }
+
+    /// A location to which the component has been copied, be it this one or another.
+    pub(super) async fn any_location(&self) -> Result<Option<String>, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let all = NOTES.range(&(self.name.clone(), self.type_name.clone()));
+        let first = snapshot.scan(&all, 1, Direction::Forward).await?.entries.pop();
+        let key = first.map(|it| NOTES.decode_key(&it.key)).transpose()?;
+        Ok(key.map(|(_, _, location, _)| location))
     }
 
     /// Notes that `rows`, each with its expiry, may be in the external system from now on.
@@ -143,31 +163,41 @@ impl Manifest {
         Ok(Some(deleted.map(|(key, _)| Row::at(key)).collect::<Result<_, _>>()?))
     }
 
-    pub(super) async fn find_uncopied(&self) -> Result<Option<Uncopied>, StoreFault> {
+    /// The actors of other apps do not count, since each app copies its own. `app` is a storage name.
+    pub(super) async fn find_uncopied(&self, app: &str) -> Result<Option<Uncopied>, StoreFault> {
+        let counts = |row: &Row| app_of_actor(row.key()).is_none_or(|owner| owner == app);
         for mut rows in Row::ranges(&self.name).map(Some) {
-            loop {
-                let snapshot = self.space.snapshot(Level::Linearizable).await?;
-                let Some(page) = take_page(&*snapshot, &mut rows).await? else { break };
-                let keys = Vec::from_iter(page.entries.iter().map(|it| self.key_for(&it.key)));
-                for (row, note) in page.entries.iter().zip(snapshot.get_many(&keys).await?) {
-                    let note = note.map(|it| NOTES.decode(it.bytes)).transpose()?;
-                    if note.is_none_or(|note| note.copied_as_of < row.value.revision) {
-                        return Ok(Some(Uncopied { row: Row::at(&row.key)?, is_deleted: false }));
-                    }
+            while let Some(written) = self.next_written(&mut rows).await? {
+                if let Some(row) = written.into_iter().find(counts) {
+                    return Ok(Some(Uncopied { row, is_deleted: false }));
                 }
             }
         }
         let mut notes = self.notes();
-        while let Some(mut deleted) = self.next_deleted(&mut notes).await? {
-            if let Some(row) = deleted.pop() {
+        while let Some(deleted) = self.next_deleted(&mut notes).await? {
+            if let Some(row) = deleted.into_iter().find(counts) {
                 return Ok(Some(Uncopied { row, is_deleted: true }));
             }
         }
         Ok(None)
     }
 
-    pub(super) async fn clear(&self) -> Result<(), StoreFault> {
-        self.write(vec![Write::DeleteRange { range: self.range() }]).await
+    /// Takes a page off `rows`, and returns those whose last write has not been copied. `None` after the last page.
+    async fn next_written(
+        &self,
+        rows: &mut Option<KeyRange>,
+    ) -> Result<Option<Vec<Row>>, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let Some(page) = take_page(&*snapshot, rows).await? else { return Ok(None) };
+        let keys = Vec::from_iter(page.entries.iter().map(|it| self.key_for(&it.key)));
+        let mut written = Vec::new();
+        for (row, note) in page.entries.iter().zip(snapshot.get_many(&keys).await?) {
+            let note = note.map(|it| NOTES.decode(it.bytes)).transpose()?;
+            if note.is_none_or(|note| note.copied_as_of < row.value.revision) {
+                written.push(Row::at(&row.key)?);
+            }
+        }
+        Ok(Some(written))
     }
 
     async fn write(&self, writes: Vec<Write>) -> Result<(), StoreFault> {
@@ -188,11 +218,11 @@ impl Manifest {
     }
 
     fn key(&self, digest: Bytes) -> Bytes {
-        NOTES.key(&(self.name.clone(), self.type_name.clone(), digest))
+        NOTES.key(&(self.name.clone(), self.type_name.clone(), self.location.clone(), digest))
     }
 
     fn range(&self) -> KeyRange {
-        NOTES.range(&(self.name.clone(), self.type_name.clone()))
+        NOTES.range(&(self.name.clone(), self.type_name.clone(), self.location.clone()))
     }
 }
 
@@ -205,30 +235,6 @@ async fn take_page(
     let page = snapshot.scan(&range, ROWS_PER_PAGE, Direction::Forward).await?;
     *rest = page.entries.last().filter(|_| page.more).map(|last| range.after(&last.key));
     Ok(Some(page))
-}
-
-/// The refusal of a move that would leave a change behind.
-pub(super) fn not_copied(component: &Component, uncopied: &Uncopied) -> Failure {
-    let name = &component.head.name;
-    let mut copy = format!("outrigger state copy embedded:{name} {name}");
-    if uncopied.is_deleted {
-        copy.push_str(" --prune");
-    }
-    let key = uncopied.row.key();
-    let remedy = match app_of_actor(key).map(AppName::from_storage_name) {
-        Some(app) => format!(
-            "run `NAMESPACE={} {copy} --app-id {}`, since each app copies its own actors",
-            app.namespace(),
-            app.id()
-        ),
-        None => format!("run `{copy}` until it succeeds, without --keep-existing"),
-    };
-    let change = if uncopied.is_deleted { "deletion" } else { "last write" };
-    let what = format!("the copy of {name} in its external system is incomplete or out of date");
-    Failure::new(LEFT_BEHIND, Exit::Failed, what)
-        .why(format!("the {change} of {key:.200?} in the embedded store has not been copied"))
-        .help(remedy)
-        .help("or start with --allow-leftovers, to go on without the missing changes")
 }
 
 #[cfg(test)]

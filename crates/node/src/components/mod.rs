@@ -11,6 +11,7 @@ pub(crate) mod facilities;
 mod fixed_groups;
 pub(crate) mod gateway;
 pub(super) mod ineffective;
+mod left_behind;
 pub(crate) mod manifest;
 pub(crate) mod moves;
 pub(crate) mod pipelines;
@@ -82,7 +83,7 @@ pub(super) struct Built {
     /// What is done when the components come into use.
     pub(super) on_use: Vec<OnUse>,
     /// The components for [`moves::record_external`].
-    pub(super) unrecorded: Vec<Component>,
+    pub(super) unrecorded: Vec<moves::Unrecorded>,
 }
 
 /// Builds everything in `loaded` that applies to `app`. At a reload, `previous` has the components and secrets in use.
@@ -190,7 +191,7 @@ struct Builder<'a> {
     offers: BTreeMap<String, Result<Offer, String>>,
     /// The types of a custom build of the companion, if it was asked.
     custom_types: BTreeSet<String>,
-    unrecorded: Vec<Component>,
+    unrecorded: Vec<moves::Unrecorded>,
     /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
     /// Whether the last component cannot run beside the one that it replaces. To leave it out would end a component that works.
@@ -279,8 +280,9 @@ impl Builder<'_> {
         if let Err(failure) = self.add(component, backend).await {
             return self.go_without(component, failure).map(Some);
         }
-        if backend == Backend::External && self.needs_record(component) {
-            self.unrecorded.push(component.clone());
+        if backend == Backend::External {
+            let unrecorded = self.to_record(component);
+            self.unrecorded.extend(unrecorded);
         }
         if backend == Backend::Engine && matches!(choice, Some(Choice::Embedded)) {
             self.fence(component);

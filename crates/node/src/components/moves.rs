@@ -1,25 +1,25 @@
 //! Records that an app uses the external system of a component. For a [stand-in](super::stand_in), that is a move.
 //!
 //! Only a start while no other app runs makes a move, because any of them could keep writing to the embedded store. One that is
-//! missed runs into the [fence](crate::engines::fence). A broker moves only without waiting events, and a state store is used only
-//! if its [manifest](super::manifest) shows nothing that its copy has missed.
+//! missed runs into the [fence](crate::engines::fence). Each app that has had the stand-in checks once what is
+//! [left behind](super::left_behind).
 
 use super::{
     backend::{self, Choice},
-    manifest::{self, Manifest, Uncopied},
-    stand_in::{RecordError, asks_to_move, choose_external, folder_line, has_data, wait_for_store},
+    left_behind::LeftBehind,
+    stand_in::{
+        DataError, RecordError, asks_to_move, choose_external, folder_line, moved_line,
+        wait_for_store,
+    },
 };
 use crate::{
     Node,
-    check::Strictness,
     engines::{FOLDER_HELD, fence::has_moved},
-    leftovers::{LEFT_BEHIND, any_runs_elsewhere},
-    logging::NOTICE,
+    leftovers::any_runs_elsewhere,
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_coordination::RegistryError;
-use outrigger_events::find_waiting_group;
-use outrigger_keyspace::{CommitError, Level, Space, StoreFault, TransactError};
+use outrigger_keyspace::{CommitError, Space, StoreFault, TransactError};
 use outrigger_resources::{Component, type_catalog::Block};
 use outrigger_server::factory::{Backend, EMBEDDED, unusable};
 use std::time::Duration;
@@ -44,19 +44,32 @@ pub(crate) enum Occasion {
     Reload,
 }
 
+/// A component whose external system an app is about to use, as the store or the app's folder does not know yet.
+#[derive(Debug)]
+pub(crate) struct Unrecorded {
+    pub(super) component: Component,
+    /// The app's storage name.
+    pub(super) app: String,
+    /// For a state store, its server and its database.
+    pub(super) location: String,
+    /// Whether this is the app's first use of the external system since it has had a stand-in.
+    pub(super) has_left_stand_in: bool,
+}
+
 /// Records that an app is about to use the external systems of `components`. A command such as `state copy` does not.
 pub(crate) async fn record_external(
     node: &Node,
-    components: &[Component],
+    components: &[Unrecorded],
     occasion: Occasion,
 ) -> Result<(), Failure> {
     // Brokers come first: their refusal asks the user to run the apps again.
-    let (stores, brokers): (Vec<_>, Vec<_>) = components.iter().partition(|it| is_state_store(it));
-    for component in brokers.into_iter().chain(stores) {
+    let (stores, brokers): (Vec<_>, Vec<_>) =
+        components.iter().partition(|it| is_state_store(&it.component));
+    for unrecorded in brokers.into_iter().chain(stores) {
         match node.engines.space(Backend::Engine) {
-            Ok(space) => Box::pin(record_one(node, &space, component, occasion)).await?,
+            Ok(space) => Box::pin(record_one(node, &space, unrecorded, occasion)).await?,
             // Without a record, the store's other runtimes would go on with the embedded store.
-            Err(failure) if is_out_of_reach(&failure) && may_be_move(component) => {
+            Err(failure) if is_out_of_reach(&failure) && may_be_move(&unrecorded.component) => {
                 return Err(failure);
             }
             Err(_) => {}
@@ -68,10 +81,12 @@ pub(crate) async fn record_external(
 async fn record_one(
     node: &Node,
     space: &Space,
-    component: &Component,
+    unrecorded: &Unrecorded,
     occasion: Occasion,
 ) -> Result<(), Failure> {
+    let component = &unrecorded.component;
     let name = &component.head.name;
+    let mut is_leaving = unrecorded.has_left_stand_in;
     loop {
         let mut outcome = Box::pin(choose_external(space, component, false)).await;
         if matches!(occasion, Occasion::Start)
@@ -90,27 +105,33 @@ async fn record_one(
                     continue;
                 }
             };
-            if is_alone && !node.settings.allows_leftovers {
-                Box::pin(check_before_move(node, space, component)).await?;
+            if is_alone {
+                Box::pin(check_before_move(node, space, unrecorded)).await?;
             }
+            is_leaving = true;
             // The record is read again in any case: the runtime that answers may just have made the move.
             outcome = Box::pin(choose_external(space, component, is_alone)).await;
         }
-        let error = match outcome {
-            Ok(Choice::External) => match Box::pin(close_manifest(node, space, component)).await {
-                Ok(None) => {
-                    node.engines.served_externally().remember(&folder_line(component));
-                    return Ok(());
-                }
-                Ok(Some(uncopied)) => {
-                    return Err(manifest::not_copied(component, &uncopied).help(format!(
-                        "the move is recorded, so only the entry {EMBEDDED}: \"true\" lets an app use the embedded data"
-                    )));
-                }
-                Err(fault @ StoreFault::Damaged(_)) => return Err(unusable(component, &fault)),
-                Err(fault) => RecordError::Refused(fault.into()),
-            },
+        let left = match outcome {
+            Ok(Choice::External) if is_leaving => {
+                Box::pin(LeftBehind::find(space, unrecorded)).await
+            }
+            Ok(Choice::External) => Ok(None),
             Ok(Choice::Embedded) => return Err(not_moved(component)),
+            Err(error) => Err(error),
+        };
+        let error = match left {
+            Ok(left) => {
+                if let Some(left) = left {
+                    judge_after_move(node, unrecorded, &left)?;
+                }
+                let folder = node.engines.served_externally();
+                folder.remember(&folder_line(component));
+                if is_leaving {
+                    folder.remember(&moved_line(component, &unrecorded.app));
+                }
+                return Ok(());
+            }
             Err(error) => error,
         };
         if !may_be_move(component) || matches!(error, TransactError::Commit(CommitError::Full(_))) {
@@ -118,7 +139,7 @@ async fn record_one(
             tracing::warn!(%error, "cannot record in the store that {name} is served by an external system");
             return Ok(());
         }
-        if matches!(occasion, Occasion::Reload) || matches!(error, TransactError::Corrupt(_)) {
+        if matches!(occasion, Occasion::Reload) || is_damage(&error) {
             return Err(unusable(component, &error));
         }
         // After a move without a record, the nodes that start later would be refused.
@@ -126,73 +147,28 @@ async fn record_one(
     }
 }
 
-/// Deletes the manifest of the copy of `component`, unless it shows a row that was not copied. Returns that row.
-///
-/// This repeats the check before the move, since a missed runtime could write until the record closed the fence.
-async fn close_manifest(
-    node: &Node,
-    space: &Space,
-    component: &Component,
-) -> Result<Option<Uncopied>, StoreFault> {
-    let manifest = Manifest::of(space, component);
-    if !manifest.has_begun().await? {
-        return Ok(None);
-    }
-    if !node.settings.allows_leftovers
-        && let Some(uncopied) = manifest.find_uncopied().await?
-    {
-        return Ok(Some(uncopied));
-    }
-    manifest.clear().await?;
-    Ok(None)
-}
-
+/// Fails if the move, which is not recorded yet, would leave something behind.
 async fn check_before_move(
     node: &Node,
     space: &Space,
-    component: &Component,
+    leaving: &Unrecorded,
 ) -> Result<(), Failure> {
-    if is_state_store(component) {
-        check_copy(node, space, component).await
-    } else {
-        refuse_waiting_events(space, component).await
+    let found = LeftBehind::find(space, leaving).await;
+    match found.map_err(|error| unusable(&leaving.component, &error))? {
+        Some(left) if left.is_refused_by(node) => Err(left.refusal(leaving)),
+        _ => Ok(()),
     }
 }
 
-async fn refuse_waiting_events(space: &Space, component: &Component) -> Result<(), Failure> {
-    let name = &component.head.name;
-    let search =
-        async { find_waiting_group(&*space.snapshot(Level::Linearizable).await?, name).await };
-    let found = search.await.map_err(|fault| unusable(component, &fault))?;
-    let Some((topic, group)) = found else { return Ok(()) };
-    let what = format!("{name} cannot leave the embedded store while events wait there");
-    Err(Failure::new(LEFT_BEHIND, Exit::Failed, what)
-        .why(format!("the group {group} has not handled all events of {topic}, and events are not copied"))
-        .help(format!("start the apps without the entry {EMBEDDED}: \"false\" until `outrigger topic show {name} {topic}` shows no lag"))
-        .help(format!("if nobody reads as that group any more, run `outrigger topic delete-group {name} {topic} {group}` meanwhile"))
-        .help("or start with --allow-leftovers, to go on without those events"))
-}
-
-async fn check_copy(node: &Node, space: &Space, component: &Component) -> Result<(), Failure> {
-    let manifest = Manifest::of(space, component);
-    let unread = |fault| unusable(component, &fault);
-    if manifest.has_begun().await.map_err(unread)? {
-        let uncopied = manifest.find_uncopied().await.map_err(unread)?;
-        return uncopied.map_or(Ok(()), |it| Err(manifest::not_copied(component, &it)));
+/// The same once the move is recorded: a missed runtime could write until then, and another app may have made the move.
+fn judge_after_move(node: &Node, leaving: &Unrecorded, left: &LeftBehind) -> Result<(), Failure> {
+    // A copy is still possible, but the subscribers no longer read the embedded broker.
+    if is_state_store(&leaving.component) && left.is_refused_by(node) {
+        return Err(left.refusal(leaving).help(format!(
+            "the move is recorded, so only the entry {EMBEDDED}: \"true\" lets an app use the embedded data"
+        )));
     }
-    if !has_data(space, component).await.map_err(|error| unusable(component, &error))? {
-        return Ok(());
-    }
-    // A move without any copy is refused only on request, since the embedded data may be that of a trial.
-    let name = &component.head.name;
-    let what = format!("{name} leaves the embedded store, but no copy of its data is known");
-    let copy = format!("run `outrigger state copy embedded:{name} {name}`");
-    if node.settings.strictness == Strictness::Strict {
-        return Err(Failure::new(LEFT_BEHIND, Exit::Failed, what)
-            .help(copy)
-            .help("or start with --allow-leftovers, to go on without that data"));
-    }
-    tracing::warn!(target: NOTICE, "{what}; if the apps need that data, stop them and {copy}; --strict-resources refuses this");
+    left.warn(leaving);
     Ok(())
 }
 
@@ -219,6 +195,14 @@ fn not_moved(component: &Component) -> Failure {
                 "if delayed events are waiting, also add the entries adopts: \"embedded:{name}\" and waitForSubscribers: \"2m\""
             ))
     }
+}
+
+fn is_damage(error: &RecordError) -> bool {
+    matches!(
+        error,
+        TransactError::Corrupt(_)
+            | TransactError::Refused(DataError::Store(StoreFault::Damaged(_)))
+    )
 }
 
 /// Whether a store that cannot be opened may be in use by others.

@@ -11,6 +11,8 @@ use super::{
     Builder,
     backend::{self, Choice},
     listens,
+    manifest::location_of,
+    moves::Unrecorded,
 };
 use crate::{
     Node, engines::fence::IS_EXTERNAL, logging::NOTICE, resources::is_in_dapr_home,
@@ -25,7 +27,7 @@ use outrigger_resources::{
     type_catalog::{self, Block, HostPort},
 };
 use outrigger_server::factory::{Backend, unusable};
-use outrigger_state::{GetError, Store};
+use outrigger_state::{GetError, Store, api::StateComponent};
 use std::{fmt::Display, time::Duration};
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,7 +74,9 @@ impl Builder<'_> {
     pub(super) fn fence(&mut self, component: &Component) {
         let engines = &self.node.engines;
         let name = &component.head.name;
-        engines.served_externally().remember(&self.stand_in_line(component));
+        engines
+            .served_externally()
+            .remember(&stand_in_line(component, &self.assembly.storage_name()));
         // The prefix is known, because that record has been read.
         let record = [engines.home.prefix(), IS_EXTERNAL.key(&key(component))].concat();
         let stand_in = engines.fence.add(name, record.into());
@@ -80,21 +84,27 @@ impl Builder<'_> {
         self.assembly.built.insert(name.clone(), stand_in);
     }
 
-    /// Whether the store has yet to learn that the external system serves `component`.
-    pub(super) fn needs_record(&self, component: &Component) -> bool {
+    /// `component`, which its external system serves, if that has yet to be recorded.
+    pub(super) fn to_record(&self, component: &Component) -> Option<Unrecorded> {
         let folder = self.node.engines.served_externally();
+        let app = self.assembly.storage_name();
         let is_auto = self.node.settings.components == ComponentsMode::Auto;
         let follows_record = (is_auto
             || self.keeps_first_choice(component) && self.node.feed().is_none())
             && self.may_have_stand_in(component);
-        // The file may name another host by now. Asking the store would make every such component wait for it.
-        let is_leaving = asks_to_move(component) && folder.knows(&self.stand_in_line(component));
-        (follows_record || is_leaving) && !folder.knows(&folder_line(component))
-    }
-
-    /// It names the app, since another one may have a component of the same name that was always on another host.
-    fn stand_in_line(&self, component: &Component) -> String {
-        format!("{} embedded {}", folder_line(component), self.assembly.storage_name())
+        let has_left_stand_in = folder.knows(&stand_in_line(component, &app))
+            && !folder.knows(&moved_line(component, &app));
+        let needs_record = if has_left_stand_in {
+            // The file may name another host by now. Only the folder can tell that this is a move without waiting for the store.
+            follows_record || asks_to_move(component)
+        } else {
+            follows_record && !folder.knows(&folder_line(component))
+        };
+        needs_record.then(|| {
+            let store = self.assembly.built.of::<StateComponent>().get(&component.head.name);
+            let location = store.map(|it| location_of(&it.store)).unwrap_or_default().to_owned();
+            Unrecorded { component: component.clone(), app, location, has_left_stand_in }
+        })
     }
 
     fn keeps_first_choice(&self, component: &Component) -> bool {
@@ -251,6 +261,14 @@ pub(super) fn key(component: &Component) -> (String, String) {
 pub(super) fn folder_line(component: &Component) -> String {
     let (name, kind) = key(component);
     format!("{name} {kind}")
+}
+
+fn stand_in_line(component: &Component, app: &str) -> String {
+    format!("{} embedded {app}", folder_line(component))
+}
+
+pub(super) fn moved_line(component: &Component, app: &str) -> String {
+    format!("{} moved {app}", folder_line(component))
 }
 
 fn deadline(space: &Space) -> Deadline {

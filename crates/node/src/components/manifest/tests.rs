@@ -2,7 +2,7 @@
 
 use super::{Manifest, ROWS_PER_PAGE, Uncopied};
 use outrigger_kernel::{Wall, World};
-use outrigger_keyspace::{Space, Write, memory::Memory};
+use outrigger_keyspace::{Level, Space, Write, memory::Memory};
 use outrigger_sim::SimWorld;
 use outrigger_state::Row;
 use std::{sync::Arc, time::Duration};
@@ -35,12 +35,13 @@ async fn copied() -> Manifest {
         space,
         name: "store".to_owned(),
         type_name: "state.mongodb".to_owned(),
+        location: "db".to_owned(),
         began_at: 0,
     };
     save(&manifest, &rows).await;
     manifest.begin().await.unwrap();
     manifest.note_copied(&rows).await.unwrap();
-    assert_eq!(manifest.find_uncopied().await, Ok(None));
+    assert_eq!(manifest.find_uncopied("shop").await, Ok(None));
     manifest
 }
 
@@ -52,15 +53,18 @@ async fn a_write_is_uncopied_until_a_later_copy_has_finished_it() {
         save(&manifest, &rows).await;
         manifest.note_copied(&rows).await.unwrap();
         assert_eq!(
-            manifest.find_uncopied().await,
+            manifest.find_uncopied("shop").await,
             Ok(Some(Uncopied { row: row.clone(), is_deleted: false }))
         );
 
         manifest.begin().await.unwrap();
         manifest.note_copying(&rows).await.unwrap();
-        assert_eq!(manifest.find_uncopied().await, Ok(Some(Uncopied { row, is_deleted: false })));
+        assert_eq!(
+            manifest.find_uncopied("shop").await,
+            Ok(Some(Uncopied { row, is_deleted: false }))
+        );
         manifest.note_copied(&rows).await.unwrap();
-        assert_eq!(manifest.find_uncopied().await, Ok(None));
+        assert_eq!(manifest.find_uncopied("shop").await, Ok(None));
     }
 }
 
@@ -70,11 +74,37 @@ async fn a_deletion_is_uncopied_but_an_expiry_is_not() {
         let manifest = copied().await;
         manifest.write(vec![Write::Delete { key: row.stored_key("store") }]).await.unwrap();
         assert_eq!(
-            manifest.find_uncopied().await,
+            manifest.find_uncopied("shop").await,
             Ok(Some(Uncopied { row: row.clone(), is_deleted: true }))
         );
         manifest.note_deleted(&[row]).await.unwrap();
         manifest.space.world().sleep(2 * LIFETIME).await;
-        assert_eq!(manifest.find_uncopied().await, Ok(None));
+        assert_eq!(manifest.find_uncopied("shop").await, Ok(None));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_actors_of_an_app_count_only_for_that_app() {
+    let manifest = copied().await;
+    let row = entry("eu/shop||Cart||7||total");
+    save(&manifest, &[(row.clone(), None)]).await;
+    assert_eq!(manifest.find_uncopied("shop").await, Ok(None));
+    assert_eq!(
+        manifest.find_uncopied("eu/shop").await,
+        Ok(Some(Uncopied { row, is_deleted: false }))
+    );
+}
+
+/// A copy and its move may be made by different releases.
+#[tokio::test(start_paused = true)]
+async fn the_stored_form_is_as_released() {
+    let manifest = copied().await;
+    let key = manifest.key_for(&entry("order").stored_key("store"));
+    let snapshot = manifest.space.snapshot(Level::Linearizable).await.unwrap();
+    let note = snapshot.get(&key).await.unwrap().unwrap();
+    assert_eq!(
+        format!("{key:x}"),
+        "150173746f7265000173746174652e6d6f6e676f6462000164620001e487c9ea39c95f1c7b55ba778e20c3c70001"
+    );
+    assert_eq!(format!("{:x}", note.bytes), "0a0e010073746f726500016f726465721002");
 }

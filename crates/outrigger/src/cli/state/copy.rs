@@ -132,8 +132,11 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             await_caches(&args, &space, &source.store).await?;
         }
         let is_for_move = from.strip_prefix(EMBEDDED) == Some(to) && !target.store.can_list();
-        let mut manifest =
-            if is_for_move { Box::pin(node.manifest_for_move(app, to)).await? } else { None };
+        let mut manifest = if is_for_move {
+            Box::pin(node.manifest_for_move(app, to, &target.store)).await?
+        } else {
+            None
+        };
         if let Some(manifest) = manifest.as_mut().filter(|_| !args.dry_run) {
             manifest.begin().await.map_err(|error| failed(MANIFEST, "written", &error))?;
         }
