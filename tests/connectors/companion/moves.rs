@@ -12,12 +12,26 @@ use std::time::Duration;
 
 const COUNTER: &str = "/v1.0-alpha1/counters/store/visits";
 
+/// A runtime of `app` that chooses as `outrigger run` does, and keeps what its folder remembers.
+fn app_node(app: &str, double: &Double, document: &str) -> Start {
+    Start::sidecar(app)
+        .environment("OUTRIGGER_COMPONENTS_PROGRAM", double.path())
+        .environment("DAPR_COMPONENTS_SOCKETS_FOLDER", double.folder.path())
+        .data(&double.folder.join("data"))
+        .flag("--components", "auto")
+        .resource("c.yaml", document)
+}
+
 /// Copies the embedded data of the store in `document` to its external system.
 fn copy(double: &Double, document: &str, flags: &str) -> Result<Value> {
+    copy_for("shop", double, document, flags)
+}
+
+fn copy_for(app: &str, double: &Double, document: &str, flags: &str) -> Result<Value> {
     double.folder.write("resources/c.yaml", document)?;
     let folder = double.folder.path().display();
     let line = format!(
-        "state copy embedded:store store --app-id shop --data-dir {folder}/data --resources-path {folder}/resources {flags}"
+        "state copy embedded:store store --app-id {app} --data-dir {folder}/data --resources-path {folder}/resources {flags}"
     );
     outrigger(&line, &[("OUTRIGGER_COMPONENTS_PROGRAM", double.path().display().to_string())])
 }
@@ -112,7 +126,7 @@ fn a_store_that_has_changed_since_its_copy_moves_only_after_another() -> Result<
     }
     missed.kill()?;
 
-    ensure_refused(new_node(&double, &moved)?, "the last write of")?;
+    ensure_refused(new_node(&double, &moved)?, "the deletion of")?;
     assert_eq!(copy(&double, &unmoved, "")?["extra"], 2);
     assert_eq!(copy(&double, &unmoved, "--prune --dry-run")?["deleted"], 2);
     ensure_refused(new_node(&double, &moved)?, "embedded:store store --app-id shop --prune")?;
@@ -154,11 +168,7 @@ fn each_app_needs_a_copy_to_its_own_database() -> Result<()> {
     let document = |database: &str, more: &[(&str, &str)]| {
         store("store", &[&[("host", &*host), ("databaseName", database)], more].concat())
     };
-    let start = |app: &str, more: &[(&str, &str)]| {
-        let start = Start::sidecar(app).environment("OUTRIGGER_COMPONENTS_PROGRAM", double.path());
-        let start = start.data(&double.folder.join("data")).flag("--components", "auto");
-        start.resource("c.yaml", &document(app, more))
-    };
+    let start = |app: &str, more: &[(&str, &str)]| app_node(app, &double, &document(app, more));
     for app in ["shop", "cars"] {
         let mut node = start(app, &[]).ready()?;
         assert!(saves(&node, "a"));
@@ -169,8 +179,39 @@ fn each_app_needs_a_copy_to_its_own_database() -> Result<()> {
     let _shop = start("shop", &moved).ready()?;
     // Without the entry, it follows the record that the other app has made.
     ensure_refused(start("cars", &[]), "embedded:store store --app-id cars")?;
-    copy(&double, &document("cars", &[]), "")?;
+    copy_for("cars", &double, &document("cars", &[]), "")?;
     assert!(has(&start("cars", &moved).ready()?, "a"));
+    Ok(())
+}
+
+#[test]
+fn no_app_moves_before_the_actors_of_all_are_copied() -> Result<()> {
+    let app = App::start(|request| match request.path.as_str() {
+        "/dapr/config" => Reply::json(&json!({"entities": ["Car"]})),
+        _ => Reply::status(200),
+    })?;
+    for database_of_cars in ["shop", "cars"] {
+        let double = Double::new()?;
+        let host = format!("127.0.0.1:{}", ports::free());
+        let document = |database: &str, more: (&str, &str)| {
+            store("store", &[("host", &host), ("databaseName", database), more])
+        };
+        let of_cars = document(database_of_cars, ("actorStateStore", "true"));
+        let mut cars = app_node("cars", &double, &of_cars).app_port(app.port).ready()?;
+        eventually("the actor", || {
+            let woken = cars.post("/v1.0/actors/Car/7/method/wake", &Value::Null);
+            woken.ok().filter(|it| it.status == 200)
+        });
+        let change = json!([{"operation": "upsert", "request": {"key": "speed", "value": 1}}]);
+        assert_eq!(cars.post("/v1.0/actors/Car/7/state", &change)?.status, 204);
+        cars.stop()?;
+
+        let moved = document("shop", ("embedded", "false"));
+        copy(&double, &moved, "")?;
+        ensure_refused(app_node("shop", &double, &moved), "embedded:store store --app-id cars")?;
+        copy_for("cars", &double, &of_cars, "")?;
+        app_node("shop", &double, &moved).ready()?;
+    }
     Ok(())
 }
 

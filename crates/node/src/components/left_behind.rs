@@ -8,14 +8,16 @@ use super::{
     moves::{Unrecorded, is_state_store},
     stand_in::{RecordError, has_data},
 };
-use crate::{Node, check::Strictness, leftovers::LEFT_BEHIND, logging::NOTICE};
+use crate::{
+    Node, check::Strictness, leftovers::LEFT_BEHIND, logging::NOTICE, state_stores::app_of_actor,
+};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_events::{find_unread_topic, find_waiting_group};
 use outrigger_kernel::{AppName, non_default_namespace};
 use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_server::factory::EMBEDDED;
 
-const SAME_FLAGS: &str = "give it the --data-dir and --resources-path of this start; if the runtimes are the nodes of a cluster, run `outrigger run --app-id idle --data-dir DIR` on each meanwhile";
+const SAME_FLAGS: &str = "give it the --data-dir and --resources-path of that app; if the runtimes are the nodes of a cluster, run `outrigger run --app-id idle --data-dir DIR` on each meanwhile";
 
 #[derive(Debug)]
 pub(super) enum LeftBehind {
@@ -43,14 +45,45 @@ impl LeftBehind {
         }
         let manifest = Manifest::of(space, component, &leaving.location);
         if manifest.has_begun().await.map_err(unread)? {
-            let uncopied = manifest.find_uncopied(&leaving.app).await.map_err(unread)?;
-            return Ok(uncopied.map(Self::Change));
+            // Each app copies its own actors.
+            let is_own = |app: Option<&str>| app.is_none_or(|app| app == leaving.app);
+            return Ok(manifest.find_uncopied(is_own).await.map_err(unread)?.map(Self::Change));
         }
         if !has_data(space, component).await? {
             return Ok(None);
         }
-        let elsewhere = manifest.any_location().await.map_err(unread)?;
+        let elsewhere = manifest.locations().await.map_err(unread)?.pop();
         Ok(Some(elsewhere.map_or(Self::NeverCopied, Self::CopiedElsewhere)))
+    }
+
+    /// A change of another app's actors that no copy has. It must be found before the move: once this app writes to a database that
+    /// they share, no copy to it is exact any more.
+    pub(super) async fn find_of_other_apps(
+        space: &Space,
+        leaving: &Unrecorded,
+    ) -> Result<Option<Self>, StoreFault> {
+        let manifest_at = |location: &str| Manifest::of(space, &leaving.component, location);
+        let own = manifest_at(&leaving.location);
+        if !is_state_store(&leaving.component) || !own.has_begun().await? {
+            return Ok(None);
+        }
+        let locations = own.locations().await?;
+        let mut checked = vec![leaving.app.clone()];
+        'apps: loop {
+            let is_next =
+                |app: Option<&str>| app.is_some_and(|app| checked.iter().all(|it| it != app));
+            let Some(uncopied) = own.find_uncopied(is_next).await? else { return Ok(None) };
+            let owner = app_of_actor(uncopied.row.key()).unwrap_or_default().to_owned();
+            // A deletion is known only where its row was copied to. For a write, the app may have a database of its own.
+            for location in locations.iter().filter(|_| !uncopied.is_deleted) {
+                let other = manifest_at(location);
+                if other.find_uncopied(|app| app == Some(owner.as_str())).await?.is_none() {
+                    checked.push(owner);
+                    continue 'apps;
+                }
+            }
+            return Ok(Some(Self::Change(uncopied)));
+        }
     }
 
     async fn find_events(space: &Space, broker: &str) -> Result<Option<Self>, StoreFault> {
@@ -72,17 +105,19 @@ impl LeftBehind {
         let what = format!("{name} cannot leave the embedded store yet");
         let failure = Failure::new(LEFT_BEHIND, Exit::Failed, what).why(self.cause(leaving));
         let run_apps = format!("start the apps without the entry {EMBEDDED}: \"false\"");
+        let app_id = AppName::from_storage_name(&leaving.app).id();
         let failure = match self {
             Self::Events { topic, group } => failure
-                .help(format!("{run_apps} until `outrigger topic show {name} {topic}` shows no lag"))
-                .help(format!("if nobody reads as that group any more, run `outrigger topic delete-group {name} {topic} {group}` meanwhile")),
+                .help(format!("{run_apps} until `outrigger topic show {name} {topic} --app-id {app_id}` shows no lag"))
+                .help(format!("if nobody reads as that group any more, run `outrigger topic delete-group {name} {topic} {group} --app-id {app_id}` meanwhile")),
             Self::UnreadTopic(_) => {
                 failure.help(format!("{run_apps}, and subscribe to those events or redrive them"))
             }
             Self::Change(_) | Self::CopiedElsewhere(_) | Self::NeverCopied => {
-                let is_deleted = matches!(self, Self::Change(it) if it.is_deleted);
-                let prune = if is_deleted { " --prune" } else { "" };
-                let copy = copy_command(leaving);
+                let change = if let Self::Change(it) = self { Some(it) } else { None };
+                let prune = if change.is_some_and(|it| it.is_deleted) { " --prune" } else { "" };
+                let app = change.and_then(|it| app_of_actor(it.row.key())).unwrap_or(&leaving.app);
+                let copy = copy_command(name, app);
                 failure.help(format!("run `{copy}{prune}`, without --keep-existing")).help(SAME_FLAGS)
             }
         };
@@ -91,12 +126,10 @@ impl LeftBehind {
 
     pub(super) fn warn(&self, leaving: &Unrecorded) {
         let name = &leaving.component.head.name;
-        let remedy = if is_state_store(&leaving.component) {
-            // The app is about to write to the external system.
-            format!("`{} --keep-existing` adds the missing keys", copy_command(leaving))
-        } else {
-            format!("a runtime with the entry {EMBEDDED}: \"true\" can still read them")
-        };
+        // No copy is advised: the app is about to write to the external system, and a copy could undo that.
+        let remedy = format!(
+            "a runtime with the entry {EMBEDDED}: \"true\" can still read the embedded data"
+        );
         tracing::warn!(target: NOTICE, "{name} has left the embedded store, but {}; {remedy}", self.cause(leaving));
     }
 
@@ -120,9 +153,9 @@ impl LeftBehind {
     }
 }
 
-fn copy_command(leaving: &Unrecorded) -> String {
-    let name = &leaving.component.head.name;
-    let app = AppName::from_storage_name(&leaving.app);
+/// `app` is a storage name.
+fn copy_command(name: &str, app: &str) -> String {
+    let app = AppName::from_storage_name(app);
     let command = format!("outrigger state copy embedded:{name} {name} --app-id {}", app.id());
     match non_default_namespace(app.namespace()) {
         Some(namespace) => format!("{command} --namespace {namespace}"),

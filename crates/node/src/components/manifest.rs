@@ -74,7 +74,7 @@ impl Node {
         let manifest = Manifest::of(&space, component, location_of(target));
         // After one app has recorded the move, another may still be refused for its copy.
         let is_awaited = stand_in::is_embedded(&space, component).await?
-            || manifest.any_location().await.map_err(|it| unusable(component, &it))?.is_some();
+            || !manifest.locations().await.map_err(|it| unusable(component, &it))?.is_empty();
         Ok(is_awaited.then_some(manifest))
     }
 }
@@ -105,13 +105,18 @@ impl Manifest {
         Ok(snapshot.get(&self.key(BEGUN)).await?.is_some())
     }
 
-    /// A location to which the component has been copied, be it this one or another.
-    pub(super) async fn any_location(&self) -> Result<Option<String>, StoreFault> {
+    /// The locations to which the component has been copied, be it this one or others.
+    pub(super) async fn locations(&self) -> Result<Vec<String>, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let all = NOTES.range(&(self.name.clone(), self.type_name.clone()));
-        let first = snapshot.scan(&all, 1, Direction::Forward).await?.entries.pop();
-        let key = first.map(|it| NOTES.decode_key(&it.key)).transpose()?;
-        Ok(key.map(|(_, _, location, _)| location))
+        let mut rest = NOTES.range(&(self.name.clone(), self.type_name.clone()));
+        let mut locations = Vec::new();
+        while let Some(first) = snapshot.scan(&rest, 1, Direction::Forward).await?.entries.pop() {
+            let (name, type_name, location, _) = NOTES.decode_key(&first.key)?;
+            locations.push(location.clone());
+            let Some(next) = NOTES.range(&(name, type_name, location)).end else { break };
+            rest.start = next;
+        }
+        Ok(locations)
     }
 
     /// Notes that `rows`, each with its expiry, may be in the external system from now on.
@@ -163,20 +168,24 @@ impl Manifest {
         Ok(Some(deleted.map(|(key, _)| Row::at(key)).collect::<Result<_, _>>()?))
     }
 
-    /// The actors of other apps do not count, since each app copies its own. `app` is a storage name.
-    pub(super) async fn find_uncopied(&self, app: &str) -> Result<Option<Uncopied>, StoreFault> {
-        let counts = |row: &Row| app_of_actor(row.key()).is_none_or(|owner| owner == app);
-        for mut rows in Row::ranges(&self.name).map(Some) {
-            while let Some(written) = self.next_written(&mut rows).await? {
-                if let Some(row) = written.into_iter().find(counts) {
-                    return Ok(Some(Uncopied { row, is_deleted: false }));
-                }
-            }
-        }
+    /// Searches the rows that `counts` accepts. It is given the app of an actor's row, and `None` for any other.
+    pub(super) async fn find_uncopied(
+        &self,
+        counts: impl Fn(Option<&str>) -> bool,
+    ) -> Result<Option<Uncopied>, StoreFault> {
+        let find_in = |rows: Vec<Row>| rows.into_iter().find(|row| counts(app_of_actor(row.key())));
+        // Deletions come first, because their remedy also copies the writes.
         let mut notes = self.notes();
         while let Some(deleted) = self.next_deleted(&mut notes).await? {
-            if let Some(row) = deleted.into_iter().find(counts) {
+            if let Some(row) = find_in(deleted) {
                 return Ok(Some(Uncopied { row, is_deleted: true }));
+            }
+        }
+        for mut rows in Row::ranges(&self.name).map(Some) {
+            while let Some(written) = self.next_written(&mut rows).await? {
+                if let Some(row) = find_in(written) {
+                    return Ok(Some(Uncopied { row, is_deleted: false }));
+                }
             }
         }
         Ok(None)

@@ -153,8 +153,14 @@ async fn check_before_move(
     space: &Space,
     leaving: &Unrecorded,
 ) -> Result<(), Failure> {
-    let found = LeftBehind::find(space, leaving).await;
-    match found.map_err(|error| unusable(&leaving.component, &error))? {
+    let component = &leaving.component;
+    let mut found =
+        LeftBehind::find(space, leaving).await.map_err(|error| unusable(component, &error))?;
+    if found.is_none() {
+        let search = LeftBehind::find_of_other_apps(space, leaving);
+        found = search.await.map_err(|fault| unusable(component, &fault))?;
+    }
+    match found {
         Some(left) if left.is_refused_by(node) => Err(left.refusal(leaving)),
         _ => Ok(()),
     }

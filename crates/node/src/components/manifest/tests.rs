@@ -41,7 +41,7 @@ async fn copied() -> Manifest {
     save(&manifest, &rows).await;
     manifest.begin().await.unwrap();
     manifest.note_copied(&rows).await.unwrap();
-    assert_eq!(manifest.find_uncopied("shop").await, Ok(None));
+    assert_eq!(manifest.find_uncopied(|_| true).await, Ok(None));
     manifest
 }
 
@@ -53,18 +53,18 @@ async fn a_write_is_uncopied_until_a_later_copy_has_finished_it() {
         save(&manifest, &rows).await;
         manifest.note_copied(&rows).await.unwrap();
         assert_eq!(
-            manifest.find_uncopied("shop").await,
+            manifest.find_uncopied(|_| true).await,
             Ok(Some(Uncopied { row: row.clone(), is_deleted: false }))
         );
 
         manifest.begin().await.unwrap();
         manifest.note_copying(&rows).await.unwrap();
         assert_eq!(
-            manifest.find_uncopied("shop").await,
+            manifest.find_uncopied(|_| true).await,
             Ok(Some(Uncopied { row, is_deleted: false }))
         );
         manifest.note_copied(&rows).await.unwrap();
-        assert_eq!(manifest.find_uncopied("shop").await, Ok(None));
+        assert_eq!(manifest.find_uncopied(|_| true).await, Ok(None));
     }
 }
 
@@ -74,25 +74,32 @@ async fn a_deletion_is_uncopied_but_an_expiry_is_not() {
         let manifest = copied().await;
         manifest.write(vec![Write::Delete { key: row.stored_key("store") }]).await.unwrap();
         assert_eq!(
-            manifest.find_uncopied("shop").await,
+            manifest.find_uncopied(|_| true).await,
             Ok(Some(Uncopied { row: row.clone(), is_deleted: true }))
         );
         manifest.note_deleted(&[row]).await.unwrap();
         manifest.space.world().sleep(2 * LIFETIME).await;
-        assert_eq!(manifest.find_uncopied("shop").await, Ok(None));
+        assert_eq!(manifest.find_uncopied(|_| true).await, Ok(None));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_actors_of_an_app_count_only_for_that_app() {
+async fn an_actor_is_known_by_the_storage_name_of_its_app() {
     let manifest = copied().await;
     let row = entry("eu/shop||Cart||7||total");
     save(&manifest, &[(row.clone(), None)]).await;
-    assert_eq!(manifest.find_uncopied("shop").await, Ok(None));
-    assert_eq!(
-        manifest.find_uncopied("eu/shop").await,
-        Ok(Some(Uncopied { row, is_deleted: false }))
-    );
+    assert_eq!(manifest.find_uncopied(|app| app != Some("eu/shop")).await, Ok(None));
+    let found = manifest.find_uncopied(|app| app == Some("eu/shop")).await;
+    assert_eq!(found, Ok(Some(Uncopied { row, is_deleted: false })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_location_is_listed_once() {
+    let mut manifest = copied().await;
+    manifest.location = "db2".to_owned();
+    assert_eq!(manifest.has_begun().await, Ok(false));
+    manifest.begin().await.unwrap();
+    assert_eq!(manifest.locations().await.unwrap(), ["db", "db2"]);
 }
 
 /// A copy and its move may be made by different releases.

@@ -146,6 +146,10 @@ impl Copy<'_> {
     /// The pass over a target that cannot list its keys: the manifest knows those that the source has had.
     async fn pass_over_manifest(&mut self, manifest: &Manifest) -> Result<(), Failure> {
         let Self { args, source, target, .. } = *self;
+        output::note(&format!(
+            "{} cannot list its keys, so --prune deletes only what was copied to the same address.",
+            args.to
+        ));
         let mut notes = manifest.notes();
         while let Some(deleted) = manifest
             .next_deleted(&mut notes)
@@ -199,8 +203,13 @@ impl Copy<'_> {
         }
         if args.prune && self.counts.read == 0 {
             let what = format!("{} has no entries, so --prune deletes nothing", args.from);
-            return Err(Failure::new("OUTR-0030", Exit::Failed, what)
-                .help("check its address and its database"));
+            let help = match manifest {
+                Some(_) => {
+                    "delete the copied keys with the target's own tools, and start the apps with --allow-leftovers"
+                }
+                None => "check its address and its database",
+            };
+            return Err(Failure::new("OUTR-0030", Exit::Failed, what).help(help));
         }
         if let Some(manifest) = manifest {
             return self.pass_over_manifest(manifest).await;
