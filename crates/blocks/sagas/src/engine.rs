@@ -166,7 +166,8 @@ impl Sagas {
     async fn follow_definitions(self) {
         let Shared { space, workflows, reply_topics, .. } = &*self.0;
         let range = DEFINITIONS.range(&(workflows.app().to_owned(),));
-        let (mut changes, mut is_working) = (space.watch(range), false);
+        let mut changes = space.watch(range);
+        let mut is_working = false;
         loop {
             let read = || definition_rows(space, workflows.app());
             let rows = until_done(self.world(), "sagas", read).await;
