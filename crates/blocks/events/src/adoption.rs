@@ -5,12 +5,13 @@
 use crate::{
     envelope::Envelope,
     later::{BATCH, COMMIT_WITHIN, Delayed},
+    survey,
     tables::{LATER, Later, Message, OUTGOING},
 };
-use outrigger_kernel::Deadline;
-use outrigger_keyspace::{Level, Record, StoreFault, TransactError, Tx};
-use outrigger_work::{Scan, until_done};
-use std::time::Duration;
+use outrigger_kernel::{AppName, Deadline, Wall};
+use outrigger_keyspace::{Level, Record, Snapshot, StoreFault, TransactError, Tx};
+use outrigger_work::{Row, Scan, until_done};
+use std::{collections::BTreeSet, time::Duration};
 
 /// The pause between two looks, and so the least time that a queued message is left to its own broker.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -51,7 +52,7 @@ impl Delayed {
                 for &key in &old {
                     let Some((message, _)) = tx.get(&OUTGOING, key).await? else { continue };
                     let (_, topic, _, stamp) = key.clone();
-                    let later = Later { topic, message: message.encode_record(), is_scoped: true };
+                    let later = Later::new(&topic, message.encode_record());
                     // Due at once, in the order of their stamps.
                     tx.put(&LATER, &(self.name.clone(), 0, stamp), &later, None);
                     tx.delete(&OUTGOING, key);
@@ -69,16 +70,94 @@ impl Delayed {
 pub(crate) struct Former {
     /// The name under which they are stored.
     pub(crate) name: String,
-    /// The id of the adopting app, if the broker is one that apps share.
-    pub(crate) source: Option<String>,
+    /// The storage name of the adopting app, if the broker is one that apps share.
+    pub(crate) app: Option<String>,
 }
 
 impl Former {
-    /// A payload in a claim check can be read only by the broker that has put it there, and the events of other apps stay theirs.
+    /// The events of other apps stay theirs: those may have another server.
     pub(crate) fn yields(&self, later: &Later) -> bool {
-        let Ok(message) = Message::decode_record(later.message.clone()) else { return false };
-        let is_from =
-            |app: &String| Envelope::parse(&message.data).is_ok_and(|it| it.source() == *app);
-        message.blob.is_none() && self.source.as_ref().is_none_or(is_from)
+        match &self.app {
+            Some(app) => Heir::of(later).is(app),
+            None => movable_message(later).is_some(),
+        }
+    }
+}
+
+/// Who may adopt a delayed message of an embedded broker.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Heir {
+    /// The app with this storage name.
+    Publisher(String),
+    /// An app with this id. Earlier releases have stored no publisher, so the event's `source` has to tell.
+    Source(String),
+    Nobody,
+}
+
+impl Heir {
+    pub(crate) fn of(later: &Later) -> Self {
+        let Some(message) = movable_message(later) else { return Self::Nobody };
+        if !later.publisher.is_empty() {
+            return Self::Publisher(later.publisher.clone());
+        }
+        match Envelope::parse(&message.data) {
+            Ok(envelope) => Self::Source(envelope.source()),
+            Err(_) => Self::Nobody,
+        }
+    }
+
+    /// `app` is a storage name.
+    fn is(&self, app: &str) -> bool {
+        match self {
+            Self::Publisher(publisher) => publisher == app,
+            Self::Source(id) => id == AppName::from_storage_name(app).id(),
+            Self::Nobody => false,
+        }
+    }
+}
+
+/// `None` if it is damaged, or has its payload in a claim check, which only its own broker can read.
+fn movable_message(later: &Later) -> Option<Message> {
+    Message::decode_record(later.message.clone()).ok().filter(|it| it.blob.is_none())
+}
+
+/// The delayed events of an embedded broker that an app has to care about before it replaces that broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DelayedEvents {
+    /// The topic of one that the app has to adopt.
+    pub own: Option<String>,
+    /// The topic and the due time of the last one that no app can adopt.
+    pub unadoptable: Option<(String, Wall)>,
+}
+
+impl DelayedEvents {
+    /// Reads all delayed events of the embedded broker called `broker`, for the app with the storage name `app`. The other apps
+    /// are those of the broker's groups, and those with these `app_ids`.
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub async fn find(
+        snapshot: &dyn Snapshot,
+        broker: &str,
+        app: &str,
+        app_ids: &BTreeSet<String>,
+    ) -> Result<Self, StoreFault> {
+        let groups = survey::groups(snapshot, Some(broker)).await?;
+        let subscribers = groups.iter().map(|it| AppName::from_storage_name(&it.claim.app).id());
+        let mut known = BTreeSet::from_iter(subscribers.filter(|id| !id.is_empty()));
+        known.extend(app_ids.iter().map(String::as_str));
+        let mut found = Self::default();
+        let mut rows = Scan::new(snapshot, &LATER, LATER.range(&(broker.to_owned(),)));
+        while let Some(Row { key: (_, due_ms, _), value: later, .. }) = rows.next().await? {
+            match Heir::of(&later) {
+                heir if heir.is(app) => found.own = Some(later.topic),
+                Heir::Publisher(_) => {}
+                Heir::Source(id) if known.contains(id.as_str()) => {}
+                Heir::Source(_) | Heir::Nobody => {
+                    found.unadoptable = Some((later.topic, Wall(due_ms)));
+                }
+            }
+        }
+        Ok(found)
     }
 }

@@ -126,6 +126,7 @@ mod tables;
 mod text_search;
 mod topic_log;
 
+pub use adoption::DelayedEvents;
 pub use block::EventsBlock;
 pub use broker::{Broker, BrokerSettings, KeepHandled};
 pub use claim_check::{

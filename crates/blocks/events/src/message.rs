@@ -6,6 +6,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// Metadata of a message that may repeat an event on purpose, so that no broker drops it for the id of that event.
 pub const REPEATS: &str = "outrigger-repeats";
+/// Metadata of a delayed message on its way to an embedded broker: the storage name of its app. Consumers never get it.
+pub(crate) const PUBLISHER: &str = "outrigger-publisher";
 
 /// A message to publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use crate::{
     error::{IllegalName, PublishError},
     later::is_delayed,
     limits::{BULK_BYTES_MAX, BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
-    message::{NewMessage, Once},
+    message::{NewMessage, Once, PUBLISHER},
     once,
     tables::{Blob, LATER, Later, Message, Topic, TopicKeys, Urgent, is_urgent},
 };
@@ -214,6 +214,7 @@ impl Prepared {
                 bytes += keys.urgent.len() + Stamp::BYTES + 2 * KEY_OVERHEAD;
             }
             let due = message.not_before.filter(|_| is_delayed(&message, now.wall(), is_behind));
+            let publisher = message.metadata.remove(PUBLISHER).unwrap_or_default();
             let mut message =
                 Message { blob: offload(&message.data), ..Message::new(message, now) };
             let size = prost::Message::encoded_len(&message);
@@ -224,10 +225,12 @@ impl Prepared {
                 uploads.push((blob.name.clone(), std::mem::take(&mut message.data)));
             }
             let value = message.encode_record();
-            bytes += size + keys.messages.len() + Stamp::BYTES + KEY_OVERHEAD;
+            bytes += size + publisher.len() + keys.messages.len() + Stamp::BYTES + KEY_OVERHEAD;
             writes.push(match due {
                 None => append(&keys, value),
-                Some(due) => store_delayed(broker, topic, value, due),
+                Some(due) => {
+                    store_delayed(broker, Later { publisher, ..Later::new(topic, value) }, due)
+                }
             });
         }
         if bytes > BULK_BYTES_MAX {
@@ -275,12 +278,12 @@ impl Prepared {
     }
 }
 
-/// The write that stores an encoded message until it is `due`.
-pub(crate) fn store_delayed(broker: &str, topic: &str, message: Bytes, due: Wall) -> Write {
+/// The write that stores a message until it is `due`.
+pub(crate) fn store_delayed(broker: &str, later: Later, due: Wall) -> Write {
     Write::PutStamped {
         prefix: LATER.start_with(&(broker.to_owned(), due.0)),
         suffix: Bytes::new(),
-        value: Later { topic: topic.to_owned(), message, is_scoped: true }.encode_record(),
+        value: later.encode_record(),
         expires_at: None,
     }
 }

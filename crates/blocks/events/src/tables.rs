@@ -690,6 +690,15 @@ pub(crate) struct Later {
     /// Whether the broker's name in the key tells the namespace. If not, a name without one may stand for any.
     #[prost(bool, tag = "3")]
     pub(crate) is_scoped: bool,
+    /// The storage name of the app that has published it to an embedded broker. Empty if that is not known.
+    #[prost(string, tag = "4")]
+    pub(crate) publisher: String,
+}
+
+impl Later {
+    pub(crate) fn new(topic: &str, message: Bytes) -> Self {
+        Self { topic: topic.to_owned(), message, is_scoped: true, publisher: String::new() }
+    }
 }
 
 /// Records how much was deleted from the front of a partition.

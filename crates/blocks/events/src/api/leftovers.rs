@@ -3,11 +3,11 @@
 use super::{PubsubComponent, readers::Readers};
 use crate::{
     AnyBroker,
-    adoption::Former,
+    adoption::{Former, Heir},
     later::{BATCH, Delayed},
     relay::OUTBOX,
     survey,
-    tables::{LATER, OUTGOING},
+    tables::{LATER, Later, OUTGOING},
 };
 use outrigger_command::failure::Failure;
 use outrigger_kernel::Wall;
@@ -21,8 +21,12 @@ use outrigger_work::Scan;
 use std::{
     collections::BTreeSet,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// How long another app has to adopt an event of its own that is due.
+const OVERDUE_AFTER: Duration = Duration::from_secs(30);
 
 /// The entry `adopts` of the broker of its name.
 #[derive(Debug)]
@@ -56,9 +60,9 @@ pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Resu
         return Err(spec.settings.unusable(Adopts::SETTING, &why).into());
     }
     let former = if is_embedded {
-        Former { name, source: Some(assembly.app_id.to_owned()) }
+        Former { name, app: Some(assembly.storage_name()) }
     } else {
-        Former { name: format!("{}/{name}", assembly.storage_name()), source: None }
+        Former { name: format!("{}/{name}", assembly.storage_name()), app: None }
     };
     assembly
         .built
@@ -89,6 +93,12 @@ pub(super) fn adopted<'a>(components: &'a Components, stored_name: &str) -> Opti
     components.of::<Adoption>().values().map(|it| &it.former).find(|it| it.name == stored_name)
 }
 
+/// Whether one of `components` adopts the delayed events of the embedded broker called `name`.
+#[must_use]
+pub fn adopts_embedded_broker(components: &Components, name: &str) -> bool {
+    adopted(components, name).is_some()
+}
+
 pub(crate) async fn find(
     host: &Arc<Host>,
     components: &Components,
@@ -112,22 +122,24 @@ pub(crate) async fn find(
             Some((_, name)) => Adopts { name: name.to_owned(), is_embedded: false },
             None => Adopts { name: stored.clone(), is_embedded: true },
         };
+        let former = Former { name: stored.clone(), app: owner.is_embedded.then(|| app.clone()) };
+        let is_adopted = adopted(components, stored).is_some();
         let first = Scan::new(&*snapshot, &LATER, LATER.range(&(stored.clone(),)))
             .limit(BATCH)
             .rows()
             .await?;
-        let former = Former {
-            name: stored.clone(),
-            source: owner.is_embedded.then(|| host.app_id.to_string()),
-        };
-        let adoptable = first.iter().filter(|row| former.yields(&row.value)).count();
-        let is_adopted = adopted(components, stored).is_some();
+        let (adoptable, others): (Vec<_>, Vec<_>) =
+            first.iter().partition(|row| former.yields(&row.value));
         let groups = survey::groups(&*snapshot, Some(stored)).await?;
         // An embedded broker is shared. Its other events concern the apps that have used it.
         let has_used = is_adopted
             || brokers.contains_key(stored)
             || groups.iter().any(|it| readers.owner_of(it) == app);
-        let (remedy, waits) = if !is_adopted && (adoptable > 0 || !owner.is_embedded) {
+        let now = host.world.wall();
+        let remedy_for_others = others
+            .iter()
+            .find_map(|row| remedy_for_other(stored, &row.value, Wall(row.key.1), now));
+        let (remedy, waits) = if !is_adopted && (!adoptable.is_empty() || !owner.is_embedded) {
             let waits = if owner.is_embedded && groups.iter().any(|it| readers.owner_of(it) != app)
             {
                 // The runtimes of that subscriber move the events into their topics.
@@ -137,10 +149,7 @@ pub(crate) async fn find(
                 Waits::Since(Wall(first.first().map_or(0, |row| row.key.1)))
             };
             (owner.advice("a broker"), waits)
-        } else if adoptable < first.len() && has_used {
-            let remedy = format!(
-                "keep an embedded broker {stored} in any runtime until they are due, since they cannot be adopted"
-            );
+        } else if has_used && let Some(remedy) = remedy_for_others {
             (remedy, Waits::Patiently)
         } else {
             continue;
@@ -148,4 +157,20 @@ pub(crate) async fn find(
         found.push(Leftover { name: owner.name, content: "delayed events", remedy, waits });
     }
     Ok(found)
+}
+
+/// What to do about an event of the embedded `broker` that this app cannot adopt. `None` while another app may yet do that.
+fn remedy_for_other(broker: &str, later: &Later, due: Wall, now: Wall) -> Option<String> {
+    let keep = format!("keep an embedded broker {broker} in any runtime until they are due");
+    match Heir::of(later) {
+        Heir::Nobody => Some(format!("{keep}, since they cannot be adopted")),
+        Heir::Source(_) => {
+            Some(format!("{keep}, unless the app whose id is their source adopts them"))
+        }
+        Heir::Publisher(app) if now.since(due) > OVERDUE_AFTER => {
+            let entry = Adopts { name: broker.to_owned(), is_embedded: true };
+            Some(format!("{}, or {keep}", entry.advice(&format!("a broker of the app {app}"))))
+        }
+        Heir::Publisher(_) => None,
+    }
 }

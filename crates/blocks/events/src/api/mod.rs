@@ -30,6 +30,7 @@ mod upcast;
 pub use deliver::attach;
 pub use deliver::{DeliveryTarget, HandledBy, Subscriptions, in_process, retry_policy};
 pub use event_types::EventTypes;
+pub use leftovers::adopts_embedded_broker;
 pub(crate) use operation::has_date;
 pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
 pub use operation::{Topic, key_of};

@@ -13,6 +13,7 @@ use crate::{
         schema_check,
     },
     envelope::{self, Envelope, EnvelopeError, Origin},
+    message::PUBLISHER,
     metrics,
 };
 use bytes::Bytes;
@@ -571,6 +572,9 @@ impl<'a> Topic<'a> {
             }
             // The external broker gets the event when it is due, and must not delay it again.
             metadata.retain(|name, _| !DELAYS.iter().any(|delay| name.eq_ignore_ascii_case(delay)));
+        } else if delivery_options.not_before.is_some() {
+            // Apps share an embedded broker. If it is replaced, each adopts its own events, whatever their `source` says.
+            metadata.insert(PUBLISHER.to_owned(), self.component.app.clone());
         }
         if raw {
             // Without an envelope the trace context goes into the metadata.

@@ -17,7 +17,7 @@ pub(crate) fn abandoned(old: &Components, new: &Components) -> Vec<Box<dyn Queue
     };
     let left = old.of::<PubsubComponent>().values().filter(|it| !is_taken_over(it));
     // Of a shared broker, a successor may not be able to take all.
-    let is_adopted = |own: &Delayed| adopted(new, &own.name).is_some_and(|it| it.source.is_none());
+    let is_adopted = |own: &Delayed| adopted(new, &own.name).is_some_and(|it| it.app.is_none());
     let left = left.filter(|it| !it.broker.delayed().is_some_and(is_adopted));
     left.map(|it| Box::new(DelayedEvents(Arc::clone(it))) as _).collect()
 }

@@ -17,7 +17,7 @@ use crate::{
     external::Copies,
     later::{BATCH, Delayed},
     publish::store_delayed,
-    tables::{Message, OUTGOING, outgoing_of_key},
+    tables::{Later, Message, OUTGOING, outgoing_of_key},
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
@@ -84,7 +84,7 @@ impl Outgoing {
         let now = logical::stamp(self.world(), self.world().wall());
         let keep = |(topic, message): (&str, NewMessage)| {
             let due = message.not_before.unwrap_or(now.wall());
-            store_delayed(name, topic, Message::new(message, now).encode_record(), due)
+            store_delayed(name, Later::new(topic, Message::new(message, now).encode_record()), due)
         };
         space.write(messages.into_iter().map(keep).collect()).await?;
         Ok(())

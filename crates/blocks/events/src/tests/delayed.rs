@@ -2,16 +2,18 @@
 
 use super::{LONG, Recorder, Setup, message, numbers, options, subscribe};
 use crate::{
-    AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, Relay, SubscribeError,
+    AnyBroker, DelayedEvents, External, ExternalBroker, NewMessage, PublishError, Reader, Relay,
+    SubscribeError,
     later::BATCH,
     relay::Gate,
-    tables::{LATER, Later},
+    tables::{Blob, LATER, Later},
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_keyspace::{Level, Record, Stamp, Write};
 use outrigger_sim::SimWorld;
 use outrigger_work::planted::{Bug, PLANTED};
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -249,7 +251,7 @@ async fn a_namespace_publishes_its_own_messages_and_those_stored_without_one() {
     staging.0.close().await;
 
     let stored = crate::tables::Message { data: "unscoped".into(), ..Default::default() };
-    let later = Later { topic: "t".to_owned(), message: stored.encode_record(), is_scoped: false };
+    let later = Later { is_scoped: false, ..Later::new("t", stored.encode_record()) };
     let key = LATER.key(&("app/b".to_owned(), due.plus(40 * SECOND).0, Stamp::default()));
     let put = Write::Put { key, value: later.encode_record(), expires_at: None };
     setup.space().write(vec![put]).await.unwrap();
@@ -279,4 +281,34 @@ async fn a_repair_of_the_clock_moves_delays_and_keeps_dates() {
     assert_eq!(remote.texts(), ["date"]);
     setup.pass(60 * SECOND).await;
     assert_eq!(remote.texts(), ["date", "delay"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_is_adopted_by_its_publisher_and_without_one_by_its_source() {
+    let setup = Setup::new();
+    let due = setup.world.wall().plus(LONG);
+    let other_apps = BTreeSet::from(["cars".to_owned()]);
+    let own = DelayedEvents { own: Some("t".to_owned()), unadoptable: None };
+    let stranded = DelayedEvents { own: None, unadoptable: Some(("t".to_owned(), due)) };
+    let of_another = DelayedEvents::default();
+    for (publisher, source, blob, expected) in [
+        ("eu/shop", "cars", None, &own),
+        ("shop", "shop", None, &of_another),
+        ("eu/shop", "shop", Some(Blob::default()), &stranded),
+        // As earlier releases have stored them.
+        ("", "shop", None, &own),
+        ("", "cars", None, &of_another),
+        ("", "checkout", None, &stranded),
+    ] {
+        let data = format!(r#"{{"specversion":"1.0","id":"1","type":"t","source":"{source}"}}"#);
+        let message = crate::tables::Message { data: data.into(), blob, ..Default::default() };
+        let later =
+            Later { publisher: publisher.to_owned(), ..Later::new("t", message.encode_record()) };
+        let key = LATER.key(&("old".to_owned(), due.0, Stamp::default()));
+        let put = Write::Put { key, value: later.encode_record(), expires_at: None };
+        setup.space().write(vec![put]).await.unwrap();
+        let snapshot = setup.space().snapshot(Level::Linearizable).await.unwrap();
+        let found = DelayedEvents::find(&*snapshot, "old", "eu/shop", &other_apps).await;
+        assert_eq!(found.as_ref(), Ok(expected), "{publisher} {source}");
+    }
 }
