@@ -11,8 +11,12 @@ use serde_json::{Value, json};
 use std::process::Command;
 
 fn copy(node: &Node, words: &[&str]) -> Result<Value> {
+    copy_for("shop", node, words)
+}
+
+fn copy_for(app: &str, node: &Node, words: &[&str]) -> Result<Value> {
     let mut command = Command::new(tools::binary()?);
-    command.args(["state", "copy", "--json", "--app-id", "shop", "--resources-path"]);
+    command.args(["state", "copy", "--json", "--app-id", app, "--resources-path"]);
     let output = command
         .arg(node.home.join("resources"))
         .arg("--data-dir")
@@ -96,6 +100,101 @@ fn from_redis_to_encrypted_shards() -> Result<()> {
         component("old", "state.redis", "v1", &[("redisHost", &redis.address())]),
         component("new", "state.sharded", "v1", &entries),
     )
+}
+
+#[test]
+fn no_app_takes_the_encryption_of_another_for_its_values() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    let address = redis.address();
+    let in_redis = |name: &str, more: &[(&str, &str)]| {
+        component(name, "state.redis", "v1", &[&[("redisHost", &*address)], more].concat())
+    };
+    let key = "a1".repeat(16);
+    let of_shop = in_redis("new", &[("primaryEncryptionKey", &key)]);
+    let shop = Start::sidecar("shop").ready()?;
+    let start = |app: &str, document: &str| {
+        Start::sidecar(app).data(&shop.data).resource("new.yaml", document).ready()
+    };
+    let old = component("old", "state.outrigger", "v1", &[]);
+    let gone = json!([{"key": "gone", "value": 1}]);
+    assert_eq!(start("plain", &old)?.post("/v1.0/state/old", &gone)?.status, 204);
+    for app in ["shop", "cars", "plain"] {
+        let node = start(app, &old)?;
+        assert_eq!(node.post("/v1.0/state/old", &json!([{"key": "k", "value": app}]))?.status, 204);
+        assert_eq!(node.post("/v1.0-alpha1/counters/old/c", &json!({"add": 5}))?.status, 204);
+    }
+    let copy_with = |app: &str, document: &str, flags: &[&str]| {
+        let node = start(app, "")?;
+        node.home.write("resources/new.yaml", document)?;
+        copy_for(app, &node, &[&["embedded:old", "new"], flags].concat())
+    };
+    let read = |app: &str, document: &str| -> Result<Value> {
+        let node = start(app, document)?;
+        assert_eq!(node.get("/v1.0-alpha1/counters/new/c")?.json()["value"], 5);
+        Ok(node.get("/v1.0/state/new/k")?.json())
+    };
+
+    // One run is enough for apps that share their key.
+    assert_eq!(copy_with("shop", &of_shop, &[])?["written"], 7);
+    assert_eq!(read("cars", &of_shop)?, "cars");
+    for name in ["new", "another-name"] {
+        let refusal = start("plain", &in_redis(name, &[])).err().map(|it| it.to_string());
+        assert!(refusal.as_ref().is_some_and(|it| it.contains("--only-app")), "{refusal:?}");
+    }
+
+    let key_of_cars = "b2".repeat(16);
+    let of_cars = in_redis("new", &[("primaryEncryptionKey", &key_of_cars)]);
+    let of_plain = in_redis("new", &[("allowUnencrypted", "true")]);
+    for (app, document) in [("cars", &of_cars), ("plain", &of_plain)] {
+        assert!(copy_with(app, document, &[]).unwrap_err().to_string().contains("--only-app"));
+    }
+    assert_eq!(copy_with("cars", &of_cars, &["--only-app"])?["written"], 2);
+    assert_eq!(start("plain", &old)?.send("DELETE", "/v1.0/state/old/gone", &[], b"")?.status, 204);
+    let refusal = copy_with("plain", &of_plain, &["--only-app"]).unwrap_err().to_string();
+    assert!(refusal.contains("repeat it with --prune"), "{refusal}");
+    assert_eq!(copy_with("plain", &of_plain, &["--only-app", "--prune"])?["deleted"], 1);
+    assert_eq!(read("cars", &of_cars)?, "cars");
+    assert_eq!(read("plain", &in_redis("new", &[]))?, "plain");
+
+    // An app that has written since keeps that, and needs the other key only for the copy.
+    assert_eq!(copy_with("cars", &of_shop, &["--only-app", "--overwrite"])?["written"], 2);
+    let newer = json!([{"key": "newer", "value": 1}]);
+    assert_eq!(start("cars", &of_cars)?.post("/v1.0/state/new", &newer)?.status, 204);
+    let both_keys = [("primaryEncryptionKey", &*key_of_cars), ("secondaryEncryptionKey", &*key)];
+    assert_eq!(copy_with("cars", &in_redis("new", &both_keys), &["--only-app"])?["extra"], 1);
+    assert_eq!(read("cars", &of_cars)?, "cars");
+
+    // A later run for the first app does not encrypt the values of an app without a key again.
+    assert_eq!(copy_with("cars", &of_shop, &["--only-app", "--overwrite"])?["written"], 2);
+    let refusal = copy_with("shop", &of_shop, &[]).unwrap_err().to_string();
+    assert!(refusal.contains("an app without an encryption key"), "{refusal}");
+    assert_eq!(read("plain", &of_plain)?, "plain");
+    assert_eq!(read("shop", &of_shop)?, "shop");
+    Ok(())
+}
+
+#[test]
+fn the_first_run_for_each_app_replaces_what_the_target_has() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    let documents = [
+        component("old", "state.outrigger", "v1", &[]),
+        component("new", "state.redis", "v1", &[("redisHost", &redis.address())]),
+    ]
+    .join("\n---\n");
+    let shop = Start::sidecar("shop").resource("c.yaml", &documents).ready()?;
+    let cars = Start::sidecar("cars").data(&shop.data).resource("c.yaml", &documents).ready()?;
+    for node in [&shop, &cars] {
+        for store in ["old", "new"] {
+            let entries = json!([{"key": "k", "value": store}]);
+            assert_eq!(node.post(&format!("/v1.0/state/{store}"), &entries)?.status, 204);
+        }
+    }
+    for (app, node) in [("shop", &shop), ("cars", &cars)] {
+        assert_eq!(node.get("/v1.0/state/new/k")?.json(), "new");
+        assert_eq!(copy_for(app, node, &["embedded:old", "new", "--only-app"])?["written"], 1);
+        assert_eq!(node.get("/v1.0/state/new/k")?.json(), "old");
+    }
+    Ok(())
 }
 
 #[test]

@@ -142,6 +142,134 @@ fn a_store_that_has_changed_since_its_copy_moves_only_after_another() -> Result<
 }
 
 #[test]
+fn a_deleted_key_stays_deleted_if_the_address_is_spelled_differently() -> Result<()> {
+    let double = Double::new()?;
+    let port = ports::free();
+    let document = |host: &str, more: &[(&str, &str)]| {
+        store("store", &[&[("host", &*format!("{host}:{port}"))], more].concat())
+    };
+    let mut node = new_node(&double, &document("127.0.0.1", &[]))?.ready()?;
+    assert!(saves(&node, "gone"));
+    copy(&double, &document("127.0.0.1", &[]), "")?;
+    assert_eq!(node.send("DELETE", "/v1.0/state/store/gone", &[], b"")?.status, 204);
+    node.stop()?;
+
+    let moved = document("localhost", &[("embedded", "false")]);
+    ensure_refused(new_node(&double, &moved)?, "the deletion of")?;
+    let mut node = new_node(&double, &document("localhost", &[]))?.ready()?;
+    assert!(saves(&node, "kept"));
+    node.stop()?;
+    assert_eq!(copy(&double, &moved, "")?["extra"], 1);
+    ensure_refused(new_node(&double, &moved)?, "the deletion of")?;
+    assert_eq!(copy(&double, &moved, "--prune")?["deleted"], 1);
+    let node = new_node(&double, &moved)?.ready()?;
+    assert!(has(&node, "kept") && !has(&node, "gone"));
+    Ok(())
+}
+
+#[test]
+fn the_deletion_of_the_last_key_is_copied() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    let mut node = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
+    assert!(saves(&node, "gone"));
+    copy(&double, &moved, "")?;
+    assert_eq!(node.send("DELETE", "/v1.0/state/store/gone", &[], b"")?.status, 204);
+    node.stop()?;
+    assert_eq!(copy(&double, &moved, "--prune")?["deleted"], 1);
+    assert!(!has(&new_node(&double, &moved)?.ready()?, "gone"));
+    Ok(())
+}
+
+#[test]
+fn a_store_does_not_move_to_a_database_that_was_emptied_after_the_copy() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    let mut node = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
+    assert!(saves(&node, "a"));
+    node.stop()?;
+    copy(&double, &moved, "")?;
+    let mut stranger = double.runtime().resource("c.yaml", &moved).ready()?;
+    assert_eq!(stranger.send("DELETE", "/v1.0/state/store/a", &[], b"")?.status, 204);
+    stranger.stop()?;
+
+    ensure_refused(new_node(&double, &moved)?, "--app-id shop --overwrite")?;
+    assert_eq!(copy(&double, &moved, "--overwrite")?["written"], 1);
+    assert!(has(&new_node(&double, &moved)?.ready()?, "a"));
+    Ok(())
+}
+
+#[test]
+fn apps_with_different_encryption_keys_move_one_by_one() -> Result<()> {
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let document = |key: &str, more: &[(&str, &str)]| {
+        let mut entries = [&[("host", &*host)], more].concat();
+        if !key.is_empty() {
+            entries.push(("primaryEncryptionKey", key));
+        }
+        store("store", &entries)
+    };
+    let apps = [("shop", "a1".repeat(16)), ("cars", "b2".repeat(16)), ("plain", String::new())];
+    for (app, key) in &apps {
+        let mut node = app_node(app, &double, &document(key, &[])).ready()?;
+        assert!(saves(&node, app));
+        assert_eq!(node.post(COUNTER, &json!({"add": 7}))?.status, 204);
+        node.stop()?;
+    }
+    let moved = |key: &str| document(key, &[("embedded", "false")]);
+    let of_shop = moved(&apps[0].1);
+    assert!(copy(&double, &of_shop, "").unwrap_err().to_string().contains("--only-app"));
+    for (app, key) in &apps {
+        ensure_refused(app_node("shop", &double, &of_shop), "has not been copied")?;
+        assert_eq!(copy_for(app, &double, &moved(key), "--only-app")?["written"], 2);
+    }
+    for (app, key) in &apps {
+        let node = app_node(app, &double, &moved(key)).ready()?;
+        assert_eq!(node.get(&format!("/v1.0/state/store/{app}"))?.json(), *app);
+        assert_eq!(node.get(COUNTER)?.json()["value"], 7);
+    }
+    Ok(())
+}
+
+#[test]
+fn delayed_events_move_with_their_app_whatever_their_source_is() -> Result<()> {
+    let double = Double::new()?;
+    let url = format!("tcp://127.0.0.1:{}", ports::free());
+    let bus = |more: &[(&str, &str)]| {
+        component("bus", "pubsub.mqtt3", "v1", &[&[("url", &*url)], more].concat())
+    };
+    let list = subscriptions("bus", &["orders"]);
+    let app = App::start(move |request| match request.path.as_str() {
+        "/dapr/subscribe" => Reply::json(&list),
+        _ => Reply::verdict("SUCCESS"),
+    })?;
+    let mut subscriber = app_node("shop", &double, &bus(&[])).app_port(app.port).ready()?;
+    eventually("the subscription", || subscriber.log().find(r#""msg":"subscribed""#));
+    subscriber.stop()?;
+    let mut publisher = app_node("cars", &double, &bus(&[])).ready()?;
+    for source in ["/garage", "shop"] {
+        let query = format!("metadata.deliverAfter=8s&metadata.cloudevent.source={source}");
+        let path = format!("/v1.0/publish/bus/orders?{query}");
+        assert_eq!(publisher.post(&path, &json!(1))?.status, 204);
+    }
+    publisher.kill()?;
+
+    const REFUSAL: &str = "with the value embedded:bus";
+    let moved = bus(&[("embedded", "false")]);
+    ensure_refused(app_node("cars", &double, &moved), REFUSAL)?;
+    let subscriber = app_node("shop", &double, &moved).app_port(app.port).ready()?;
+    eventually("the subscription", || subscriber.log().find(r#""msg":"subscribed""#));
+    ensure_refused(app_node("cars", &double, &moved), REFUSAL)?;
+    let adopting = bus(&[("embedded", "false"), ("adopts", "embedded:bus")]);
+    let _publisher = app_node("cars", &double, &adopting).ready()?;
+    drop(app.wait_for("/on/orders", 2));
+    Ok(())
+}
+
+#[test]
 fn a_failed_copy_stops_a_move_to_another_host_unless_that_is_allowed() -> Result<()> {
     let double = Double::new()?;
     let host = format!("127.0.0.1:{}", ports::free());

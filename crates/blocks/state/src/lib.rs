@@ -60,6 +60,7 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+mod app_keys;
 mod apply;
 mod block;
 mod cache;
@@ -87,6 +88,7 @@ mod tables;
 mod tests;
 mod walk;
 
+pub use app_keys::AppKeys;
 pub use apply::{OPERATIONS_MAX, expiry};
 pub use block::StateBlock;
 pub use cache::{Cache, CacheSettings, TRUSTED_FOR, Writing, has_pending_write, is_flushed_within};

@@ -2,9 +2,12 @@
 //!
 //! The [move](super::moves) is refused unless the copy is complete and current. The external systems of stand-ins cannot list their
 //! keys, so `--prune` also finds the deleted rows here.
+//!
+//! Notes are kept by location, since each app may have its own database. But two locations may also be one database with two
+//! spellings. So a row that was copied to any location may be in each, until a copy there has seen that it is gone.
 
 use super::{backend::Backend, moves::is_state_store, stand_in};
-use crate::{Node, settings::app::AppSettings, state_stores::app_of_actor};
+use crate::{Node, settings::app::AppSettings};
 use bytes::Bytes;
 use outrigger_command::failure::Failure;
 use outrigger_kernel::Wall;
@@ -14,7 +17,7 @@ use outrigger_keyspace::{
 use outrigger_resources::{Body, Component};
 use outrigger_server::{factory::unusable, idempotency::digest};
 use outrigger_state::{AnyStore, Row};
-use std::time::Duration;
+use std::{slice, time::Duration};
 
 /// By a component's name and type, the location of the copy, and the digest of a row's key, which may be as long as a key can be.
 const NOTES: Table<(String, String, String, Bytes), Note> = Table::new(0x1501);
@@ -29,16 +32,32 @@ const ROWS_PER_PAGE: usize = 250;
 struct Note {
     #[prost(bytes = "bytes", tag = "1")]
     stored_key: Bytes,
-    /// The external system has all writes of the row up to this revision. 0 while it is being copied.
+    /// The external system has all writes of the row up to this revision. 0 while it is being copied, and in a tombstone.
     #[prost(uint64, tag = "2")]
     copied_as_of: u64,
+    /// Whether the row is gone from both stores. That outdates the older notes of other locations.
+    #[prost(bool, tag = "3")]
+    is_tombstone: bool,
 }
 
-/// A row whose last change has not been copied.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Uncopied {
+/// The last change of a row.
+#[derive(Debug)]
+pub(super) struct RowChange {
     pub(super) row: Row,
-    pub(super) is_deleted: bool,
+    pub(super) is_deletion: bool,
+    /// That of the write. A deletion leaves no revision, so it has that of a note from when the row existed.
+    revision: u64,
+}
+
+impl RowChange {
+    /// Whether a location has this change, by its `note` of the row, which was written at the revision `noted_at`.
+    fn is_copied(&self, note: &Note, noted_at: u64) -> bool {
+        if self.is_deletion {
+            note.is_tombstone && noted_at > self.revision
+        } else {
+            note.copied_as_of >= self.revision
+        }
+    }
 }
 
 /// The notes of the copies of one component to one location.
@@ -100,15 +119,10 @@ impl Manifest {
         Ok(())
     }
 
-    pub(super) async fn has_begun(&self) -> Result<bool, StoreFault> {
-        let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        Ok(snapshot.get(&self.key(BEGUN)).await?.is_some())
-    }
-
     /// The locations to which the component has been copied, be it this one or others.
     pub(super) async fn locations(&self) -> Result<Vec<String>, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let mut rest = NOTES.range(&(self.name.clone(), self.type_name.clone()));
+        let mut rest = self.range();
         let mut locations = Vec::new();
         while let Some(first) = snapshot.scan(&rest, 1, Direction::Forward).await?.entries.pop() {
             let (name, type_name, location, _) = NOTES.decode_key(&first.key)?;
@@ -137,76 +151,133 @@ impl Manifest {
         let put = |(row, expires_at): &(Row, Option<Wall>)| {
             let stored_key = row.stored_key(&self.name);
             // A note that expires with its row is not taken for a deletion.
-            self.put(digest([&*stored_key]), &Note { stored_key, copied_as_of }, *expires_at)
+            let note = Note { stored_key, copied_as_of, is_tombstone: false };
+            self.put(digest([&*note.stored_key]), &note, *expires_at)
         };
         self.write(rows.iter().map(put).collect()).await
     }
 
-    /// Notes that the deletion of `rows` has been copied.
+    /// Notes that the external system does not have `rows` either.
     pub async fn note_deleted(&self, rows: &[Row]) -> Result<(), StoreFault> {
-        let delete = |row: &Row| Write::Delete { key: self.key_for(&row.stored_key(&self.name)) };
-        self.write(rows.iter().map(delete).collect()).await
+        let put = |row: &Row| {
+            let stored_key = row.stored_key(&self.name);
+            let note = Note { stored_key, copied_as_of: 0, is_tombstone: true };
+            self.put(digest([&*note.stored_key]), &note, None)
+        };
+        self.write(rows.iter().map(put).collect()).await
     }
 
-    /// All notes, for [`Self::next_deleted`].
+    /// The notes of all locations, for [`Self::next_deleted`].
     #[must_use]
     pub fn notes(&self) -> Option<KeyRange> {
-        Some(self.range().after(&self.key(BEGUN)))
+        Some(self.range())
     }
 
-    /// Takes a page off `notes`, and returns those of its rows that the embedded store no longer has. `None` after the last page.
+    /// Takes a page off `notes`, and returns those of its rows that the embedded store no longer has, while this location may.
+    /// `None` after the last page.
     pub async fn next_deleted(
         &self,
         notes: &mut Option<KeyRange>,
     ) -> Result<Option<Vec<Row>>, StoreFault> {
-        let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let Some(page) = take_page(&*snapshot, notes).await? else { return Ok(None) };
-        let keys = page.entries.into_iter().map(|it| Ok(NOTES.decode(it.value.bytes)?.stored_key));
-        let keys = keys.collect::<Result<Vec<_>, StoreFault>>()?;
-        let found = snapshot.get_many(&keys).await?;
-        let deleted = keys.iter().zip(found).filter(|(_, found)| found.is_none());
-        Ok(Some(deleted.map(|(key, _)| Row::at(key)).collect::<Result<_, _>>()?))
+        let Some(deletions) = self.next_deletions(notes).await? else { return Ok(None) };
+        let uncopied = self.uncopied(deletions, slice::from_ref(&self.location)).await?;
+        Ok(Some(uncopied.into_iter().map(|it| it.row).collect()))
     }
 
-    /// Searches the rows that `counts` accepts. It is given the app of an actor's row, and `None` for any other.
+    /// A change that none of `locations` has, of a row whose key `counts`.
     pub(super) async fn find_uncopied(
         &self,
-        counts: impl Fn(Option<&str>) -> bool,
-    ) -> Result<Option<Uncopied>, StoreFault> {
-        let find_in = |rows: Vec<Row>| rows.into_iter().find(|row| counts(app_of_actor(row.key())));
+        locations: &[String],
+        counts: impl Fn(&str) -> bool,
+    ) -> Result<Option<RowChange>, StoreFault> {
+        let counted = |mut changes: Vec<RowChange>| {
+            changes.retain(|change| counts(change.row.key()));
+            changes
+        };
         // Deletions come first, because their remedy also copies the writes.
         let mut notes = self.notes();
-        while let Some(deleted) = self.next_deleted(&mut notes).await? {
-            if let Some(row) = find_in(deleted) {
-                return Ok(Some(Uncopied { row, is_deleted: true }));
+        while let Some(deletions) = self.next_deletions(&mut notes).await? {
+            if let Some(found) = self.uncopied(counted(deletions), locations).await?.pop() {
+                return Ok(Some(found));
             }
         }
         for mut rows in Row::ranges(&self.name).map(Some) {
-            while let Some(written) = self.next_written(&mut rows).await? {
-                if let Some(row) = find_in(written) {
-                    return Ok(Some(Uncopied { row, is_deleted: false }));
+            while let Some(writes) = self.next_writes(&mut rows).await? {
+                if let Some(found) = self.uncopied(counted(writes), locations).await?.pop() {
+                    return Ok(Some(found));
                 }
             }
         }
         Ok(None)
     }
 
-    /// Takes a page off `rows`, and returns those whose last write has not been copied. `None` after the last page.
-    async fn next_written(
+    /// Takes a page off `notes`, and returns the deletions of its rows. `None` after the last page.
+    async fn next_deletions(
         &self,
-        rows: &mut Option<KeyRange>,
-    ) -> Result<Option<Vec<Row>>, StoreFault> {
+        notes: &mut Option<KeyRange>,
+    ) -> Result<Option<Vec<RowChange>>, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let Some(page) = take_page(&*snapshot, rows).await? else { return Ok(None) };
-        let keys = Vec::from_iter(page.entries.iter().map(|it| self.key_for(&it.key)));
-        let mut written = Vec::new();
-        for (row, note) in page.entries.iter().zip(snapshot.get_many(&keys).await?) {
-            let note = note.map(|it| NOTES.decode(it.bytes)).transpose()?;
-            if note.is_none_or(|note| note.copied_as_of < row.value.revision) {
-                written.push(Row::at(&row.key)?);
+        let Some(page) = take_page(&*snapshot, notes).await? else { return Ok(None) };
+        let mut keys = Vec::new();
+        let mut revisions = Vec::new();
+        for entry in page.entries {
+            let note = NOTES.decode(entry.value.bytes)?;
+            let is_beginning = note.stored_key.is_empty();
+            if !is_beginning && !note.is_tombstone {
+                keys.push(note.stored_key);
+                revisions.push(entry.value.revision);
             }
         }
-        Ok(Some(written))
+        let found = snapshot.get_many(&keys).await?;
+        let mut deletions = Vec::new();
+        for ((key, revision), found) in keys.iter().zip(revisions).zip(found) {
+            if found.is_none() {
+                deletions.push(RowChange { row: Row::at(key)?, is_deletion: true, revision });
+            }
+        }
+        Ok(Some(deletions))
+    }
+
+    /// Takes a page off `rows`, and returns their last writes. `None` after the last page.
+    async fn next_writes(
+        &self,
+        rows: &mut Option<KeyRange>,
+    ) -> Result<Option<Vec<RowChange>>, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let Some(page) = take_page(&*snapshot, rows).await? else { return Ok(None) };
+        let mut writes = Vec::new();
+        for entry in page.entries {
+            let revision = entry.value.revision;
+            writes.push(RowChange { row: Row::at(&entry.key)?, is_deletion: false, revision });
+        }
+        Ok(Some(writes))
+    }
+
+    /// Those of `changes` that none of `locations` has.
+    async fn uncopied(
+        &self,
+        mut changes: Vec<RowChange>,
+        locations: &[String],
+    ) -> Result<Vec<RowChange>, StoreFault> {
+        for location in locations {
+            if changes.is_empty() {
+                break;
+            }
+            let keys = Vec::from_iter(changes.iter().map(|it| self.key_of(&it.row, location)));
+            let notes = self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await?;
+            let mut left = Vec::new();
+            for (change, note) in changes.into_iter().zip(notes) {
+                let is_copied = match note {
+                    Some(note) => change.is_copied(&NOTES.decode(note.bytes)?, note.revision),
+                    None => false,
+                };
+                if !is_copied {
+                    left.push(change);
+                }
+            }
+            changes = left;
+        }
+        Ok(changes)
     }
 
     async fn write(&self, writes: Vec<Write>) -> Result<(), StoreFault> {
@@ -219,19 +290,21 @@ impl Manifest {
     fn put(&self, digest: Bytes, note: &Note, expires_at: Option<Wall>) -> Write {
         let latest = self.space.now().plus(KEPT_FOR);
         let expires_at = Some(expires_at.map_or(latest, |it| it.min(latest)));
-        Write::Put { key: self.key(digest), value: note.encode_record(), expires_at }
+        let key = self.key(&self.location, digest);
+        Write::Put { key, value: note.encode_record(), expires_at }
     }
 
-    fn key_for(&self, stored_key: &[u8]) -> Bytes {
-        self.key(digest([stored_key]))
+    /// The key of the note of `row` at `location`.
+    fn key_of(&self, row: &Row, location: &str) -> Bytes {
+        self.key(location, digest([&*row.stored_key(&self.name)]))
     }
 
-    fn key(&self, digest: Bytes) -> Bytes {
-        NOTES.key(&(self.name.clone(), self.type_name.clone(), self.location.clone(), digest))
+    fn key(&self, location: &str, digest: Bytes) -> Bytes {
+        NOTES.key(&(self.name.clone(), self.type_name.clone(), location.to_owned(), digest))
     }
 
     fn range(&self) -> KeyRange {
-        NOTES.range(&(self.name.clone(), self.type_name.clone(), self.location.clone()))
+        NOTES.range(&(self.name.clone(), self.type_name.clone()))
     }
 }
 
@@ -242,7 +315,9 @@ async fn take_page(
 ) -> Result<Option<Page>, StoreFault> {
     let Some(range) = rest.take() else { return Ok(None) };
     let page = snapshot.scan(&range, ROWS_PER_PAGE, Direction::Forward).await?;
-    *rest = page.entries.last().filter(|_| page.more).map(|last| range.after(&last.key));
+    if page.more {
+        *rest = page.entries.last().map(|last| range.after(&last.key));
+    }
     Ok(Some(page))
 }
 

@@ -6,7 +6,7 @@
 
 use super::{
     backend::{self, Choice},
-    left_behind::LeftBehind,
+    left_behind::{LeftBehind, Stage, copy_command},
     stand_in::{
         DataError, RecordError, asks_to_move, choose_external, folder_line, moved_line,
         wait_for_store,
@@ -22,7 +22,8 @@ use outrigger_coordination::RegistryError;
 use outrigger_keyspace::{CommitError, Space, StoreFault, TransactError};
 use outrigger_resources::{Component, type_catalog::Block};
 use outrigger_server::factory::{Backend, EMBEDDED, unusable};
-use std::time::Duration;
+use outrigger_state::{AnyStore, AppKeys};
+use std::{collections::BTreeSet, time::Duration};
 
 /// How long a registered runtime must be silent before a move goes ahead without it.
 const GONE_AFTER: Duration = Duration::from_secs(10);
@@ -50,10 +51,25 @@ pub(crate) struct Unrecorded {
     pub(super) component: Component,
     /// The app's storage name.
     pub(super) app: String,
-    /// For a state store, its server and its database.
-    pub(super) location: String,
+    pub(super) successor: Successor,
     /// Whether this is the app's first use of the external system since it has had a stand-in.
     pub(super) has_left_stand_in: bool,
+}
+
+/// The external system, as far as it decides what is left behind.
+#[derive(Debug)]
+pub(super) enum Successor {
+    Store {
+        store: AnyStore,
+        /// The app's keys in the embedded store.
+        keys: AppKeys,
+    },
+    Broker {
+        /// Whether it takes over the app's delayed events.
+        adopts_events: bool,
+        /// The ids of the apps that, by the data folder, have had the stand-in.
+        app_ids: BTreeSet<String>,
+    },
 }
 
 /// Records that an app is about to use the external systems of `components`. A command such as `state copy` does not.
@@ -67,7 +83,11 @@ pub(crate) async fn record_external(
         components.iter().partition(|it| is_state_store(&it.component));
     for unrecorded in brokers.into_iter().chain(stores) {
         match node.engines.space(Backend::Engine) {
-            Ok(space) => Box::pin(record_one(node, &space, unrecorded, occasion)).await?,
+            Ok(space) => {
+                let is_leaving = unrecorded.has_left_stand_in;
+                let recording = Recording { node, space: &space, unrecorded, occasion, is_leaving };
+                Box::pin(recording.run()).await?;
+            }
             // Without a record, the store's other runtimes would go on with the embedded store.
             Err(failure) if is_out_of_reach(&failure) && may_be_move(&unrecorded.component) => {
                 return Err(failure);
@@ -78,107 +98,117 @@ pub(crate) async fn record_external(
     Ok(())
 }
 
-async fn record_one(
-    node: &Node,
-    space: &Space,
-    unrecorded: &Unrecorded,
+/// The recording of one component, which may take several attempts.
+struct Recording<'a> {
+    node: &'a Node,
+    space: &'a Space,
+    unrecorded: &'a Unrecorded,
     occasion: Occasion,
-) -> Result<(), Failure> {
-    let component = &unrecorded.component;
-    let name = &component.head.name;
-    let mut is_leaving = unrecorded.has_left_stand_in;
-    loop {
-        let mut outcome = Box::pin(choose_external(space, component, false)).await;
-        if matches!(occasion, Occasion::Start)
-            && asks_to_move(component)
-            && matches!(outcome, Ok(Choice::Embedded))
-        {
-            let is_alone = match any_runs_elsewhere(node, &|_| true, GONE_AFTER).await {
-                Ok(has_others) => !has_others,
-                Err(
+    /// Whether the app is leaving a stand-in. It stays set if an attempt fails after it has made the move.
+    is_leaving: bool,
+}
+
+/// Why an attempt has ended early.
+enum Setback {
+    Refused(Failure),
+    /// It is not known whether other apps run.
+    Registry(RegistryError),
+    Store(RecordError),
+}
+
+impl Recording<'_> {
+    async fn run(mut self) -> Result<(), Failure> {
+        let Self { node, unrecorded: Unrecorded { component, .. }, occasion, .. } = self;
+        loop {
+            match Box::pin(self.attempt()).await {
+                Ok(()) => return Ok(()),
+                Err(Setback::Refused(failure)) => return Err(failure),
+                Err(Setback::Registry(
                     error @ (RegistryError::TooMany | RegistryError::Store(StoreFault::Damaged(_))),
-                ) => {
+                )) => return Err(unusable(component, &error)),
+                Err(Setback::Registry(error)) => wait_for_store(node, component, error).await,
+                Err(Setback::Store(error)) if !may_be_move(component) || is_full(&error) => {
+                    // External components work without the store. The next start or reload tries again.
+                    let name = &component.head.name;
+                    tracing::warn!(%error, "cannot record in the store that {name} is served by an external system");
+                    return Ok(());
+                }
+                Err(Setback::Store(error))
+                    if matches!(occasion, Occasion::Reload) || is_damage(&error) =>
+                {
                     return Err(unusable(component, &error));
                 }
-                Err(error) => {
-                    wait_for_store(node, component, error).await;
-                    continue;
-                }
-            };
-            if is_alone {
-                Box::pin(check_before_move(node, space, unrecorded)).await?;
+                // After a move without a record, the nodes that start later would be refused.
+                Err(Setback::Store(error)) => wait_for_store(node, component, error).await,
             }
-            is_leaving = true;
-            // The record is read again in any case: the runtime that answers may just have made the move.
-            outcome = Box::pin(choose_external(space, component, is_alone)).await;
         }
-        let left = match outcome {
-            Ok(Choice::External) if is_leaving => {
-                Box::pin(LeftBehind::find(space, unrecorded)).await
+    }
+
+    async fn attempt(&mut self) -> Result<(), Setback> {
+        let Unrecorded { component, app, .. } = self.unrecorded;
+        let may_move = matches!(self.occasion, Occasion::Start) && asks_to_move(component);
+        let mut choice = self.choose_external(false).await?;
+        if matches!(choice, Choice::Embedded) && may_move {
+            choice = self.move_if_alone().await?;
+        }
+        if matches!(choice, Choice::Embedded) {
+            return Err(Setback::Refused(not_moved(component, app)));
+        }
+        if self.is_leaving {
+            Box::pin(self.check_after_move()).await?;
+        }
+        let folder = self.node.engines.served_externally();
+        folder.remember(&folder_line(component));
+        if self.is_leaving {
+            folder.remember(&moved_line(component, app));
+        }
+        Ok(())
+    }
+
+    /// Returns the recorded choice.
+    async fn move_if_alone(&mut self) -> Result<Choice, Setback> {
+        let has_others = any_runs_elsewhere(self.node, &|_| true, GONE_AFTER).await;
+        let is_alone = !has_others.map_err(Setback::Registry)?;
+        if is_alone {
+            Box::pin(self.check_before_move()).await.map_err(Setback::Refused)?;
+        }
+        self.is_leaving = true;
+        // The record is read again in any case: the runtime that answers may just have made the move.
+        self.choose_external(is_alone).await
+    }
+
+    async fn choose_external(&self, may_move: bool) -> Result<Choice, Setback> {
+        let choosing = choose_external(self.space, &self.unrecorded.component, may_move);
+        Box::pin(choosing).await.map_err(Setback::Store)
+    }
+
+    /// Fails if the move, which is not recorded yet, would leave something behind.
+    async fn check_before_move(&self) -> Result<(), Failure> {
+        let Self { node, space, unrecorded, .. } = *self;
+        let found = LeftBehind::find(space, unrecorded, Stage::BeforeMove).await;
+        match found.map_err(|error| unusable(&unrecorded.component, &error))? {
+            Some(left) if left.is_refused_by(node, Stage::BeforeMove) => {
+                Err(left.refusal(unrecorded, Stage::BeforeMove))
             }
-            Ok(Choice::External) => Ok(None),
-            Ok(Choice::Embedded) => return Err(not_moved(component)),
-            Err(error) => Err(error),
-        };
-        let error = match left {
-            Ok(left) => {
-                if let Some(left) = left {
-                    judge_after_move(node, unrecorded, &left)?;
-                }
-                let folder = node.engines.served_externally();
-                folder.remember(&folder_line(component));
-                if is_leaving {
-                    folder.remember(&moved_line(component, &unrecorded.app));
-                }
-                return Ok(());
-            }
-            Err(error) => error,
-        };
-        if !may_be_move(component) || matches!(error, TransactError::Commit(CommitError::Full(_))) {
-            // External components work without the store. The next start or reload tries again.
-            tracing::warn!(%error, "cannot record in the store that {name} is served by an external system");
-            return Ok(());
+            _ => Ok(()),
         }
-        if matches!(occasion, Occasion::Reload) || is_damage(&error) {
-            return Err(unusable(component, &error));
+    }
+
+    /// The same once the move is recorded: a missed runtime could write until then, and another app may have made the move.
+    async fn check_after_move(&self) -> Result<(), Setback> {
+        let Self { node, space, unrecorded, .. } = *self;
+        let found = LeftBehind::find(space, unrecorded, Stage::AfterMove).await;
+        let Some(left) = found.map_err(Setback::Store)? else { return Ok(()) };
+        if left.is_refused_by(node, Stage::AfterMove) {
+            return Err(Setback::Refused(left.refusal(unrecorded, Stage::AfterMove)));
         }
-        // After a move without a record, the nodes that start later would be refused.
-        wait_for_store(node, component, error).await;
+        left.warn(unrecorded);
+        Ok(())
     }
 }
 
-/// Fails if the move, which is not recorded yet, would leave something behind.
-async fn check_before_move(
-    node: &Node,
-    space: &Space,
-    leaving: &Unrecorded,
-) -> Result<(), Failure> {
-    let component = &leaving.component;
-    let mut found =
-        LeftBehind::find(space, leaving).await.map_err(|error| unusable(component, &error))?;
-    if found.is_none() {
-        let search = LeftBehind::find_of_other_apps(space, leaving);
-        found = search.await.map_err(|fault| unusable(component, &fault))?;
-    }
-    match found {
-        Some(left) if left.is_refused_by(node) => Err(left.refusal(leaving)),
-        _ => Ok(()),
-    }
-}
-
-/// The same once the move is recorded: a missed runtime could write until then, and another app may have made the move.
-fn judge_after_move(node: &Node, leaving: &Unrecorded, left: &LeftBehind) -> Result<(), Failure> {
-    // A copy is still possible, but the subscribers no longer read the embedded broker.
-    if is_state_store(&leaving.component) && left.is_refused_by(node) {
-        return Err(left.refusal(leaving).help(format!(
-            "the move is recorded, so only the entry {EMBEDDED}: \"true\" lets an app use the embedded data"
-        )));
-    }
-    left.warn(leaving);
-    Ok(())
-}
-
-fn not_moved(component: &Component) -> Failure {
+/// `app` is a storage name.
+fn not_moved(component: &Component, app: &str) -> Failure {
     let name = &component.head.name;
     let reason = if asks_to_move(component) {
         "it cannot leave the embedded store while an app of that store is running"
@@ -190,7 +220,7 @@ fn not_moved(component: &Component) -> Failure {
     let last = "and start them with that entry set to \"false\"";
     if is_state_store(component) {
         failure
-            .help(format!("to move, stop all apps, run `outrigger state copy embedded:{name} {name}`, {last}"))
+            .help(format!("to move, stop all apps, run `{}`, {last}", copy_command(name, app)))
             .help("if their runtimes are the nodes of a cluster, run `outrigger run --app-id idle --data-dir DIR` on each during the copy")
     } else {
         failure
@@ -201,6 +231,10 @@ fn not_moved(component: &Component) -> Failure {
                 "if delayed events are waiting, also add the entries adopts: \"embedded:{name}\" and waitForSubscribers: \"2m\""
             ))
     }
+}
+
+fn is_full(error: &RecordError) -> bool {
+    matches!(error, TransactError::Commit(CommitError::Full(_)))
 }
 
 fn is_damage(error: &RecordError) -> bool {

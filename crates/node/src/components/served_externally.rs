@@ -48,6 +48,11 @@ impl ServedExternally {
         here.contains(name) || self.read().lines().any(|line| line == name)
     }
 
+    /// The rest of each stored line that begins with `start`.
+    pub(crate) fn endings(&self, start: &str) -> Vec<String> {
+        self.read().lines().filter_map(|line| line.strip_prefix(start)).map(str::to_owned).collect()
+    }
+
     pub(crate) fn remember(&self, name: &str) {
         if self.knows(name) {
             return;

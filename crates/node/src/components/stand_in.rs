@@ -11,23 +11,22 @@ use super::{
     Builder,
     backend::{self, Choice},
     listens,
-    manifest::location_of,
-    moves::Unrecorded,
+    moves::{Successor, Unrecorded},
 };
 use crate::{
     Node, engines::fence::IS_EXTERNAL, logging::NOTICE, resources::is_in_dapr_home,
     settings::node::ComponentsMode,
 };
 use outrigger_command::failure::Failure;
-use outrigger_events::is_broker_used;
-use outrigger_kernel::Deadline;
+use outrigger_events::{api::adopts_embedded_broker, is_broker_used};
+use outrigger_kernel::{AppName, Deadline};
 use outrigger_keyspace::{CommitError, Level, Space, StoreFault, TransactError};
 use outrigger_resources::{
     Component,
     type_catalog::{self, Block, HostPort},
 };
-use outrigger_server::factory::{Backend, unusable};
-use outrigger_state::{GetError, Store, api::StateComponent};
+use outrigger_server::factory::{Assembly, Backend, unusable};
+use outrigger_state::{AppKeys, GetError, KEY_SEPARATOR, Store, api::StateComponent};
 use std::{fmt::Display, time::Duration};
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,11 +99,33 @@ impl Builder<'_> {
         } else {
             follows_record && !folder.knows(&folder_line(component))
         };
-        needs_record.then(|| {
-            let store = self.assembly.built.of::<StateComponent>().get(&component.head.name);
-            let location = store.map(|it| location_of(&it.store)).unwrap_or_default().to_owned();
-            Unrecorded { component: component.clone(), app, location, has_left_stand_in }
-        })
+        if !needs_record {
+            return None;
+        }
+        let successor = self.successor(component);
+        Some(Unrecorded { component: component.clone(), app, successor, has_left_stand_in })
+    }
+
+    /// `component`, which has been built, is a state store or a broker.
+    fn successor(&self, component: &Component) -> Successor {
+        let Assembly { built, app_id, namespace, .. } = &self.assembly;
+        let name = &component.head.name;
+        if let Some(state) = built.of::<StateComponent>().get(name) {
+            let keys = AppKeys {
+                prefix: state.prefix.start(app_id, namespace, name),
+                // As in the embedded store. That of `state` may lack the namespace.
+                actor_prefix: self.assembly.storage_name() + KEY_SEPARATOR,
+            };
+            return Successor::Store { store: state.store.clone(), keys };
+        }
+        let apps = self.node.engines.served_externally().endings(&stand_in_line(component, ""));
+        Successor::Broker {
+            adopts_events: adopts_embedded_broker(built, name),
+            app_ids: apps
+                .iter()
+                .map(|app| AppName::from_storage_name(app).id().to_owned())
+                .collect(),
+        }
     }
 
     fn keeps_first_choice(&self, component: &Component) -> bool {

@@ -1,6 +1,6 @@
 //! Which changes of an embedded store its manifest shows.
 
-use super::{Manifest, ROWS_PER_PAGE, Uncopied};
+use super::{Manifest, ROWS_PER_PAGE};
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::{Level, Space, Write, memory::Memory};
 use outrigger_sim::SimWorld;
@@ -22,6 +22,17 @@ async fn save(manifest: &Manifest, rows: &[(Row, Option<Wall>)]) {
     manifest.write(rows.iter().map(put).collect()).await.unwrap();
 }
 
+/// A row whose last change the location of `manifest` lacks, and whether that is a deletion.
+async fn uncopied(manifest: &Manifest) -> Option<(Row, bool)> {
+    let here = [manifest.location.clone()];
+    let found = manifest.find_uncopied(&here, |_| true).await.unwrap();
+    found.map(|it| (it.row, it.is_deletion))
+}
+
+async fn delete(manifest: &Manifest, row: &Row) {
+    manifest.write(vec![Write::Delete { key: row.stored_key("store") }]).await.unwrap();
+}
+
 /// The manifest of a store with several pages of rows, all of which are copied.
 async fn copied() -> Manifest {
     let world: Arc<dyn World> = SimWorld::new(1);
@@ -41,7 +52,7 @@ async fn copied() -> Manifest {
     save(&manifest, &rows).await;
     manifest.begin().await.unwrap();
     manifest.note_copied(&rows).await.unwrap();
-    assert_eq!(manifest.find_uncopied(|_| true).await, Ok(None));
+    assert_eq!(uncopied(&manifest).await, None);
     manifest
 }
 
@@ -52,19 +63,13 @@ async fn a_write_is_uncopied_until_a_later_copy_has_finished_it() {
         let rows = [(row.clone(), None)];
         save(&manifest, &rows).await;
         manifest.note_copied(&rows).await.unwrap();
-        assert_eq!(
-            manifest.find_uncopied(|_| true).await,
-            Ok(Some(Uncopied { row: row.clone(), is_deleted: false }))
-        );
+        assert_eq!(uncopied(&manifest).await, Some((row.clone(), false)));
 
         manifest.begin().await.unwrap();
         manifest.note_copying(&rows).await.unwrap();
-        assert_eq!(
-            manifest.find_uncopied(|_| true).await,
-            Ok(Some(Uncopied { row, is_deleted: false }))
-        );
+        assert_eq!(uncopied(&manifest).await, Some((row, false)));
         manifest.note_copied(&rows).await.unwrap();
-        assert_eq!(manifest.find_uncopied(|_| true).await, Ok(None));
+        assert_eq!(uncopied(&manifest).await, None);
     }
 }
 
@@ -72,32 +77,53 @@ async fn a_write_is_uncopied_until_a_later_copy_has_finished_it() {
 async fn a_deletion_is_uncopied_but_an_expiry_is_not() {
     for row in [entry("order"), entry("session"), Row::Counter("order".to_owned())] {
         let manifest = copied().await;
-        manifest.write(vec![Write::Delete { key: row.stored_key("store") }]).await.unwrap();
-        assert_eq!(
-            manifest.find_uncopied(|_| true).await,
-            Ok(Some(Uncopied { row: row.clone(), is_deleted: true }))
-        );
+        delete(&manifest, &row).await;
+        assert_eq!(uncopied(&manifest).await, Some((row.clone(), true)));
         manifest.note_deleted(&[row]).await.unwrap();
         manifest.space.world().sleep(2 * LIFETIME).await;
-        assert_eq!(manifest.find_uncopied(|_| true).await, Ok(None));
+        assert_eq!(uncopied(&manifest).await, None);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_is_known_by_the_storage_name_of_its_app() {
-    let manifest = copied().await;
-    let row = entry("eu/shop||Cart||7||total");
-    save(&manifest, &[(row.clone(), None)]).await;
-    assert_eq!(manifest.find_uncopied(|app| app != Some("eu/shop")).await, Ok(None));
-    let found = manifest.find_uncopied(|app| app == Some("eu/shop")).await;
-    assert_eq!(found, Ok(Some(Uncopied { row, is_deleted: false })));
+async fn a_deleted_row_may_be_at_each_location_until_a_later_copy_there() {
+    let mut manifest = copied().await;
+    let rows = [(entry("late"), None)];
+    let row = rows[0].0.clone();
+    for _ in 0..2 {
+        manifest.location = "the same db".to_owned();
+        save(&manifest, &rows).await;
+        manifest.note_copying(&rows).await.unwrap();
+        delete(&manifest, &row).await;
+
+        manifest.location = "db".to_owned();
+        assert_eq!(uncopied(&manifest).await, Some((row.clone(), true)));
+        manifest.note_deleted(std::slice::from_ref(&row)).await.unwrap();
+        assert_eq!(uncopied(&manifest).await, None);
+    }
+    save(&manifest, &rows).await;
+    assert_eq!(uncopied(&manifest).await, Some((row, false)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_copied_if_one_of_the_named_locations_has_it() {
+    let mut manifest = copied().await;
+    let rows = [(entry("cars||7"), None)];
+    save(&manifest, &rows).await;
+    manifest.location = "db2".to_owned();
+    manifest.begin().await.unwrap();
+    manifest.note_copied(&rows).await.unwrap();
+    let all = manifest.locations().await.unwrap();
+    assert!(manifest.find_uncopied(&all, |_| true).await.unwrap().is_none());
+    assert!(manifest.find_uncopied(&all[..1], |_| true).await.unwrap().is_some());
+    assert!(manifest.find_uncopied(&all[..1], |key| key != "cars||7").await.unwrap().is_none());
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_location_is_listed_once() {
     let mut manifest = copied().await;
     manifest.location = "db2".to_owned();
-    assert_eq!(manifest.has_begun().await, Ok(false));
+    assert_eq!(manifest.locations().await.unwrap(), ["db"]);
     manifest.begin().await.unwrap();
     assert_eq!(manifest.locations().await.unwrap(), ["db", "db2"]);
 }
@@ -106,7 +132,7 @@ async fn each_location_is_listed_once() {
 #[tokio::test(start_paused = true)]
 async fn the_stored_form_is_as_released() {
     let manifest = copied().await;
-    let key = manifest.key_for(&entry("order").stored_key("store"));
+    let key = manifest.key_of(&entry("order"), "db");
     let snapshot = manifest.space.snapshot(Level::Linearizable).await.unwrap();
     let note = snapshot.get(&key).await.unwrap().unwrap();
     assert_eq!(

@@ -61,6 +61,17 @@ pub(super) async fn list(
     store.store.page(prefix, after).await.map_err(|error| failed(name, "read", &error))
 }
 
+/// The mark which says that the values with this `prefix` are encrypted, in the store of the component `name`.
+pub(super) fn mark_of(
+    store: &OpenStateStore,
+    name: &str,
+    prefix: &str,
+    world: Arc<dyn World>,
+) -> EncryptionMark {
+    let encryption = store.encryption.clone();
+    EncryptionMark::new(world, store.store.clone(), encryption, prefix.to_owned(), name)
+}
+
 /// Records in the store of the component `name` that it is encrypted. Without a primary key, removes that record.
 pub(super) async fn update_mark(
     store: &OpenStateStore,
@@ -68,9 +79,7 @@ pub(super) async fn update_mark(
     world: Arc<dyn World>,
 ) -> Result<(), Failure> {
     let deadline = Deadline::after(&*world, WRITE_TIMEOUT);
-    let encryption = store.encryption.clone();
-    let mark =
-        EncryptionMark::new(world, store.store.clone(), encryption, store.prefix.clone(), name);
+    let mark = mark_of(store, name, &store.prefix, world);
     let updated = if store.encryption.primary.is_some() {
         mark.before_write(deadline).await
     } else {

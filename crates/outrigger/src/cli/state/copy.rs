@@ -9,12 +9,14 @@
 //! | `passes.rs` | the passes over both stores, and what becomes of each kind of key |
 //! | `entries.rs` | copying and deleting values and counters |
 //! | `journal.rs` | what earlier runs have written, to tell that from the writes of apps |
+//! | `encryption.rs` | what keeps apps with different encryption keys apart |
 
+mod encryption;
 mod entries;
 mod journal;
 mod passes;
 
-use super::bulk::{failed, update_mark, with_node};
+use super::bulk::{failed, with_node};
 use journal::Journal;
 use outrigger_command::{
     Context, Outcome,
@@ -25,12 +27,13 @@ use outrigger_kernel::{Mono, TokioWorld, World};
 use outrigger_keyspace::Space;
 use outrigger_node::{
     settings::flags::Flags,
-    state_stores::{Manifest, OpenStateStore},
+    state_stores::{Manifest, ONLY_APP_ADVICE, OpenStateStore},
 };
-use outrigger_state::{AnyStore, KEY_SEPARATOR, is_flushed_within};
+use outrigger_state::{AnyStore, AppKeys, KEY_SEPARATOR, is_flushed_within};
 use serde::Serialize;
 use serde_json::json;
 use std::{collections::BTreeSet, process::ExitCode, sync::Arc, time::Duration};
+use tokio::sync::Mutex;
 
 /// Prefix of a component name that selects the component's entries in the embedded store.
 const EMBEDDED: &str = "embedded:";
@@ -59,6 +62,9 @@ pub(super) struct CopyArgs {
     /// Delete all entries of the target that the source lacks, under the key prefixes that the source has.
     #[arg(long, conflicts_with = "keep_existing")]
     prune: bool,
+    /// Copy only the entries of the app that --app-id names, as when apps differ in their encryption keys.
+    #[arg(long)]
+    only_app: bool,
     /// Succeed although the source has sets, maps, waiting events or pending writes of a cache, which are not copied.
     #[arg(long)]
     partial: bool,
@@ -78,6 +84,8 @@ struct Counts {
     deleted: u64,
     /// Those that only the target has, and that stay.
     extra: u64,
+    /// Those of other apps, with `--only-app`.
+    skipped: u64,
     bytes: u64,
     /// Those that have changed in the target since they were copied, and the first of them.
     #[serde(skip)]
@@ -99,8 +107,14 @@ struct Copy<'a> {
     /// If the source is a stand-in, whose move awaits this copy.
     manifest: Option<&'a Manifest>,
     world: Arc<TokioWorld>,
-    /// What the keys that are copied begin with.
-    prefix: &'a str,
+    /// What all keys that are listed begin with. It is empty unless a store is sharded.
+    listed_prefix: &'a str,
+    /// The key prefix of the named app.
+    app_prefix: &'a str,
+    /// The key prefixes of other apps whose values may be written.
+    guarded_prefixes: Mutex<BTreeSet<String>>,
+    /// With `--only-app`: whether a run for another app has encrypted this app's values, and the app has written none since.
+    has_provisional_mark: bool,
     counts: Counts,
     reported_at: Mono,
     /// The key prefixes of what was copied, as the target has them. The keys of other apps there are not touched.
@@ -137,13 +151,20 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         } else {
             None
         };
-        if let Some(manifest) = manifest.as_mut().filter(|_| !args.dry_run) {
+        if !args.dry_run
+            && let Some(manifest) = &mut manifest
+        {
             manifest.begin().await.map_err(|error| failed(MANIFEST, "written", &error))?;
         }
+        // Keys keep their prefix, and `embedded:NAME` has no `keyPrefix` of its own.
+        let app_prefix = if from.starts_with(EMBEDDED) { &target.prefix } else { &source.prefix };
         let mut copy = Copy {
-            journal: Journal::open(node, &args, &source, &target).await?,
+            journal: Journal::open(node, &args, &source, &target, app_prefix).await?,
+            has_provisional_mark: false,
+            app_prefix,
+            guarded_prefixes: Mutex::default(),
             manifest: manifest.as_ref(),
-            prefix: &only_prefix([&target.store, &source.store]),
+            listed_prefix: &only_prefix([&target.store, &source.store]),
             args: &args,
             source: &source,
             target: &target,
@@ -156,16 +177,15 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             left_out: BTreeSet::new(),
             has_actors: false,
         };
+        copy.find_provisional_mark().await?;
         Box::pin(copy.pass_over_source()).await?;
-        if !args.dry_run && copy.counts.read > 0 && target.encryption.primary.is_some() {
-            update_mark(&target, to.trim_start_matches(EMBEDDED), Arc::clone(&copy.world) as _)
-                .await?;
-        }
+        copy.record_encryption().await?;
         copy.refuse_newer()?;
         if copy.counts.kept == 0 {
             copy.journal.mark_complete().await?;
         }
         Box::pin(copy.pass_over_target()).await?;
+        copy.settle_provisional_mark().await?;
         copy.note_actors(&app.id);
         copy.refuse_partial().await?;
         Ok((copy.counts, Vec::from_iter(copy.left_out)))
@@ -204,6 +224,7 @@ fn report(args: &CopyArgs, counts: &Counts, left_out: &[String]) {
         (counts.kept, "were left as the target has them"),
         (counts.deleted, &format!("{would}deleted")),
         (counts.extra, "are only in the target, and stay without --prune"),
+        (counts.skipped, "of other apps were left out"),
     ] {
         if count > 0 {
             text.push_str(&format!("; {count} {what}"));
@@ -264,6 +285,11 @@ fn only_prefix(stores: [&AnyStore; 2]) -> String {
 }
 
 impl Copy<'_> {
+    /// The keys of the named app in `store`, which is the source or the target.
+    fn keys_of_app(&self, store: &OpenStateStore) -> AppKeys {
+        AppKeys { prefix: self.app_prefix.to_owned(), actor_prefix: store.actor_prefix.clone() }
+    }
+
     fn refuse_newer(&self) -> Result<(), Failure> {
         let Some((count, first)) = &self.counts.newer else { return Ok(()) };
         let what = format!(

@@ -77,6 +77,7 @@ impl Copy<'_> {
                 }
                 fates.push(fate);
             }
+            self.guard_other_apps(&changes).await?;
             if !self.args.dry_run && !changes.is_empty() {
                 if !self.write(changes).await? {
                     continue;
@@ -85,7 +86,7 @@ impl Copy<'_> {
             }
             let mut notes = Vec::new();
             for ((entry, found), mut fate) in entries.iter().zip(found).zip(fates) {
-                let is_equal = found.as_ref().map(|it| self.has_value(entry, it)).transpose()?;
+                let is_equal = found.as_ref().map(|it| self.has_value(entry, it));
                 if fate == Fate::Written {
                     self.counts.bytes += entry.item.data.len() as u64;
                     // One with a lifetime may have expired since.
@@ -109,19 +110,29 @@ impl Copy<'_> {
 
     /// Whether `stored`, an item of the target, has the value and the lifetime of `entry`, and needs no encrypting.
     fn is_copied(&self, entry: &Listed, stored: &Item) -> Result<bool, Failure> {
-        let found = decrypt(self.target, &self.args.to, &entry.key, stored.clone())?;
-        let lacks_encryption = self.target.encryption.primary.is_some() && found == *stored;
-        Ok(is_same(&entry.item, &found) && !lacks_encryption)
+        let found = match decrypt(self.target, &self.args.to, &entry.key, stored.clone()) {
+            Ok(found) => found,
+            Err(_) if self.replaces_unreadable() => return Ok(false),
+            Err(failure) => return Err(self.with_advice(failure)),
+        };
+        let keys = &self.target.encryption;
+        // A run for all apps leaves what has the secondary key, since that may be the only key of another app.
+        let is_in_right_form = if self.args.only_app {
+            keys.is_current(stored)
+        } else {
+            keys.primary.is_none() || found != *stored
+        };
+        Ok(is_same(&entry.item, &found) && is_in_right_form)
     }
 
     /// Whether `stored` is what writing `entry` gives.
-    fn has_value(&self, entry: &Listed, stored: &Item) -> Result<bool, Failure> {
-        let found = decrypt(self.target, &self.args.to, &entry.key, stored.clone())?;
+    fn has_value(&self, entry: &Listed, stored: &Item) -> bool {
+        let Ok(found) = self.target.encryption.decrypt(stored.clone()) else { return false };
         let json = |data| serde_json::from_slice::<Value>(data).ok();
-        Ok(Json::is_same(&entry.item.data, &found.data)
+        Json::is_same(&entry.item.data, &found.data)
             || json(&entry.item.data)
                 .zip(json(&found.data))
-                .is_some_and(|(one, other)| is_respelt(&one, &other)))
+                .is_some_and(|(one, other)| is_respelt(&one, &other))
     }
 
     /// Returns `false` if an app has changed one of the entries meanwhile.
@@ -145,15 +156,26 @@ impl Copy<'_> {
 
     async fn copy_counter(&self, key: &str) -> Result<Fate, Failure> {
         let to = &self.args.to;
-        let wanted = read_counter(self.source, &self.args.from, key).await?;
+        let wanted = read_counter(self.source, &self.args.from, key).await;
+        let wanted = wanted.map_err(|failure| self.with_advice(failure))?;
         if wanted.ends_at().is_some() && !self.target.store.has_counter_lifetimes() {
             let why = format!("the counter {key:.200?} has a lifetime, which it would lose there");
             return Err(failed(to, "written", &why).help("wait until it has expired, or delete it"));
         }
         let name = [name_of_counter(key)];
+        if self.replaces_counter(key).await? {
+            if self.args.dry_run {
+                return Ok(Fate::Written);
+            }
+            self.delete_counter(key).await?;
+        }
+        if self.args.only_app && self.target.encryption.secondary.is_some() && !self.args.dry_run {
+            self.reencrypt_counter(key).await?;
+        }
         let noted = self.journal.read(&name).await?.pop().flatten();
         for _ in 0..ATTEMPTS_MAX {
-            let found = read_counter(self.target, to, key).await?;
+            let found = read_counter(self.target, to, key).await;
+            let found = found.map_err(|failure| self.with_advice(failure))?;
             let is_equal =
                 found.value == wanted.value && is_close(found.ends_at(), wanted.ends_at());
             let fate = if is_equal {
@@ -161,15 +183,41 @@ impl Copy<'_> {
             } else {
                 self.fate(note_of_counter(&found).as_ref(), noted.as_ref())
             };
-            if matches!(fate, Fate::Kept | Fate::Newer) || self.args.dry_run {
+            if matches!(fate, Fate::Kept | Fate::Newer) {
                 return Ok(fate);
             }
-            if is_equal || self.write(found.copy_from(&wanted, self.world.wall())).await? {
+            let changes =
+                if is_equal { Vec::new() } else { found.copy_from(&wanted, self.world.wall()) };
+            self.guard_other_apps(&changes).await?;
+            if self.args.dry_run || self.write(changes).await? {
                 return self
                     .journal
                     .write(vec![(&name[0], note_of_counter(&wanted))])
                     .await
                     .map(|()| fate);
+            }
+        }
+        Err(too_busy(to))
+    }
+
+    /// Whether the target has a counter that this app cannot decrypt, and may replace.
+    async fn replaces_counter(&self, key: &str) -> Result<bool, Failure> {
+        if !self.replaces_unreadable() {
+            return Ok(false);
+        }
+        let found = Tally::is_unreadable(&self.target.store, &self.target.encryption, key).await;
+        found.map_err(|error| failed(&self.args.to, "read", &error))
+    }
+
+    /// Writes the target's counter again with the value that it has, so that none of its stripes needs the secondary key.
+    async fn reencrypt_counter(&self, key: &str) -> Result<(), Failure> {
+        let to = &self.args.to;
+        for _ in 0..ATTEMPTS_MAX {
+            let found = read_counter(self.target, to, key).await?;
+            if found.value.is_none()
+                || self.write(found.clone().copy_from(&found, self.world.wall())).await?
+            {
+                return Ok(());
             }
         }
         Err(too_busy(to))
@@ -213,28 +261,26 @@ impl Copy<'_> {
 
     /// Deletes those of the target's counters that the source has not had.
     pub(super) async fn delete_counters(&mut self, mut keys: Vec<String>) -> Result<(), Failure> {
-        let to = &self.args.to;
-        let store = &self.target.store;
         keys.retain(|key| self.counters_seen.insert(key.clone()));
         for key in keys {
-            let exists = read_counter(self.target, to, &key).await?.value.is_some();
+            let exists = self.replaces_counter(&key).await?
+                || read_counter(self.target, &self.args.to, &key).await?.value.is_some();
             if exists && self.count_missing(&key) {
-                let (changes, also) =
-                    Tally::deletion((store, to.trim_start_matches(EMBEDDED)), &key)
-                        .map_err(|error| failed(to, "written", &error))?;
-                let deleted = store
-                    .apply_with(
-                        changes,
-                        Vec::new(),
-                        also,
-                        Deadline::after(&*self.world, WRITE_TIMEOUT),
-                    )
-                    .await;
-                deleted.map_err(|error| failed(to, "written", &error))?;
-                self.journal.write(vec![(&name_of_counter(&key), None)]).await?;
+                self.delete_counter(&key).await?;
             }
         }
         Ok(())
+    }
+
+    async fn delete_counter(&self, key: &str) -> Result<(), Failure> {
+        let to = &self.args.to;
+        let store = &self.target.store;
+        let (changes, also) = Tally::deletion((store, to.trim_start_matches(EMBEDDED)), key)
+            .map_err(|error| failed(to, "written", &error))?;
+        let deadline = Deadline::after(&*self.world, WRITE_TIMEOUT);
+        let deleted = store.apply_with(changes, Vec::new(), also, deadline).await;
+        deleted.map_err(|error| failed(to, "written", &error))?;
+        self.journal.write(vec![(&name_of_counter(key), None)]).await
     }
 }
 

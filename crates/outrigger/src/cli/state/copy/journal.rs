@@ -12,15 +12,19 @@ use outrigger_command::{failure::Failure, output};
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_node::{Node, state_stores::OpenStateStore};
 use outrigger_server::idempotency::digest;
-use outrigger_state::{AnyStore, Change, Delete, Set, Store, Ttl};
+use outrigger_state::{AnyStore, Change, Delete, Encryption, Set, Store, Ttl};
 use std::time::Duration;
 
 const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// A note expires this long before its entry. An entry that is missing while its note is there has been deleted.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
 const HASH_BYTES: usize = 12;
-/// The key that tells of a complete run. All others are hashes.
+/// The key that tells of a complete run. Those of entries are hashes.
 const COMPLETE: &str = "complete";
+/// Followed by the hash of a key prefix: the same for a run with `--only-app`.
+const COMPLETE_FOR_APP: &str = "complete:";
+/// Followed by the hash of a key prefix: the last run for the app with that prefix had no encryption key for the target.
+const UNENCRYPTED: &str = "unencrypted:";
 const NAME: &str = "the journal of the copy";
 
 /// What the target has under one key.
@@ -40,6 +44,8 @@ pub(super) struct Journal {
     store: Option<Store>,
     /// Whether an earlier run has noted every entry, so that one without a note is new.
     pub(super) is_complete: bool,
+    /// The key that says so after this run.
+    completion: String,
     is_dry_run: bool,
 }
 
@@ -49,6 +55,7 @@ impl Journal {
         args: &CopyArgs,
         source: &OpenStateStore,
         target: &OpenStateStore,
+        app_prefix: &str,
     ) -> Result<Self, Failure> {
         let [from, to] = [source, target].map(|it| match &it.store {
             AnyStore::External(store) => store.location().unwrap_or(store.key_prefix()),
@@ -63,15 +70,21 @@ impl Journal {
                 failure.what()
             ));
         });
-        let mut journal = Self { store: store.ok(), is_complete: false, is_dry_run: args.dry_run };
+        let completion = if args.only_app {
+            format!("{COMPLETE_FOR_APP}{}", name_of(&[app_prefix]))
+        } else {
+            COMPLETE.to_owned()
+        };
+        let mut journal =
+            Self { store: store.ok(), is_complete: false, completion, is_dry_run: args.dry_run };
         // A target that cannot be listed counts as in use. An empty one has been cleared for a new attempt.
         let is_in_use = !matches!(target.store.walk("").find(|_| true).await, Ok(None))
             || matches!(&target.store, AnyStore::Embedded(it) if it.has_counters("").await != Ok(false));
         if !is_in_use {
             journal.clear().await?;
         }
-        journal.is_complete =
-            journal.get(&[COMPLETE.to_owned()]).await?.iter().any(Option::is_some);
+        let completions = journal.get(&[COMPLETE.to_owned(), journal.completion.clone()]).await?;
+        journal.is_complete = completions.iter().any(Option::is_some);
         Ok(journal)
     }
 
@@ -89,7 +102,23 @@ impl Journal {
     }
 
     pub(super) async fn mark_complete(&self) -> Result<(), Failure> {
-        self.apply(vec![Change::Set(Set::new(COMPLETE, "").expiring(Ttl::After(KEPT_FOR)))]).await
+        let set = Set::new(&self.completion, "").expiring(Ttl::After(KEPT_FOR));
+        self.apply(vec![Change::Set(set)]).await
+    }
+
+    /// Notes whether the app of this run, whose keys have `prefix`, can read encrypted values in the target.
+    pub(super) async fn note_app(&self, prefix: &str, keys: &Encryption) -> Result<(), Failure> {
+        let name = name_of_unencrypted(prefix);
+        let change = if keys.primary.is_none() && keys.secondary.is_none() {
+            Change::Set(Set::new(name, "").expiring(Ttl::After(KEPT_FOR)))
+        } else {
+            Change::Delete(Delete::new(name))
+        };
+        self.apply(vec![change]).await
+    }
+
+    pub(super) async fn has_unencrypted_app(&self, prefix: &str) -> Result<bool, Failure> {
+        Ok(self.get(&[name_of_unencrypted(prefix)]).await?.iter().any(Option::is_some))
     }
 
     /// The hash that was noted for each of `keys`.
@@ -130,6 +159,10 @@ impl Journal {
         let written = store.apply(changes, deadline).await;
         written.map(drop).map_err(|error| failed(NAME, "written", &error))
     }
+}
+
+fn name_of_unencrypted(prefix: &str) -> String {
+    format!("{UNENCRYPTED}{}", name_of(&[prefix]))
 }
 
 /// The keys of other systems may be too long for the embedded store.

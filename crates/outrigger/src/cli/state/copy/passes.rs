@@ -11,8 +11,11 @@ use outrigger_command::{
 };
 use outrigger_kernel::{Wall, World};
 use outrigger_node::state_stores::{Manifest, OpenStateStore};
-use outrigger_state::{AnyStore, Listed, Row, StoredKey};
-use std::{collections::BTreeMap, time::Duration};
+use outrigger_state::{AnyStore, AppKeys, Listed, Row, StoredKey};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// How many keys of waiting events are looked at again at the end, and how long they have to be published.
 const WAITING_SAMPLE: usize = 16;
@@ -27,6 +30,8 @@ enum Treatment<'a> {
     PartOf(&'a str),
     /// It belongs to an actor of this other app.
     LeftOut(&'a str),
+    /// `--only-app` excludes it.
+    OfOtherApp,
     Outbox,
     /// It is about the store that has it.
     Skipped,
@@ -65,10 +70,74 @@ fn is_embedded(open: &OpenStateStore) -> bool {
     matches!(open.store, AnyStore::Embedded(_))
 }
 
-impl Copy<'_> {
+/// Decides the treatment of the keys of one of the two stores.
+struct Rules<'a> {
+    own: &'a OpenStateStore,
+    other: &'a OpenStateStore,
+    /// With `--only-app`, the keys that are copied.
+    only: Option<AppKeys>,
+}
+
+impl Rules<'_> {
+    fn for_entry<'k>(&self, key: &'k str) -> Treatment<'k> {
+        match Treatment::of(key, self.own, self.other) {
+            Treatment::Value(_) | Treatment::InboxId(_) | Treatment::PartOf(_)
+                if self.excludes(key) =>
+            {
+                Treatment::OfOtherApp
+            }
+            treatment => treatment,
+        }
+    }
+
+    fn for_row<'k>(&self, row: &'k Row) -> Treatment<'k> {
+        match row {
+            Row::Entry(key) => self.for_entry(key),
+            Row::Counter(key) if self.excludes(key) => Treatment::OfOtherApp,
+            Row::Counter(key) => Treatment::PartOf(key),
+        }
+    }
+
+    fn excludes(&self, key: &str) -> bool {
+        self.only.as_ref().is_some_and(|keys| !keys.contains(key))
+    }
+}
+
+/// Rows that the source no longer has, with what stands for them in the target.
+#[derive(Default)]
+struct Deletions {
+    rows: Vec<Row>,
+    /// The key of each value in the source, and its key in the target.
+    values: Vec<(String, String)>,
+    counters: Vec<String>,
+}
+
+impl Deletions {
+    fn of(rows: Vec<Row>, rules: &Rules<'_>) -> Self {
+        let mut all = Self::default();
+        for row in rows {
+            match rules.for_row(&row) {
+                Treatment::Value(in_target) => all.values.push((row.key().to_owned(), in_target)),
+                Treatment::PartOf(counter) => all.counters.push(counter.to_owned()),
+                Treatment::LeftOut(_) | Treatment::OfOtherApp => continue,
+                Treatment::InboxId(_) | Treatment::Outbox | Treatment::Skipped => {}
+            }
+            all.rows.push(row);
+        }
+        all
+    }
+}
+
+impl<'a> Copy<'a> {
+    /// For the keys of the store `own`.
+    fn rules(&self, own: &'a OpenStateStore, other: &'a OpenStateStore) -> Rules<'a> {
+        Rules { own, other, only: self.args.only_app.then(|| self.keys_of_app(own)) }
+    }
+
     pub(super) async fn pass_over_source(&mut self) -> Result<(), Failure> {
-        let Self { args, source, target, prefix, .. } = *self;
-        let mut walk = source.store.walk(prefix);
+        let Self { args, source, target, listed_prefix, .. } = *self;
+        let rules = self.rules(source, target);
+        let mut walk = source.store.walk(listed_prefix);
         let mut expects_ids = args.dry_run;
         while let Some(page) =
             walk.next().await.map_err(|error| failed(&args.from, "read", &error))?
@@ -78,8 +147,8 @@ impl Copy<'_> {
             let mut counters = Vec::new();
             let mut rows = Vec::new();
             for Listed { key, item } in page {
-                let treatment = Treatment::of(&key, source, target);
-                if !matches!(treatment, Treatment::LeftOut(_)) {
+                let treatment = rules.for_entry(&key);
+                if !matches!(treatment, Treatment::LeftOut(_) | Treatment::OfOtherApp) {
                     rows.push((Row::Entry(key.clone()), item.expires_at));
                 }
                 if let (Treatment::InboxId(id), AnyStore::External(store), false) =
@@ -95,10 +164,12 @@ impl Copy<'_> {
                 match treatment {
                     Treatment::Value(in_target) | Treatment::InboxId(in_target) => {
                         self.has_actors |= source.actor_key(&key).is_some();
-                        values.insert(in_target, decrypt(source, &args.from, &key, item)?);
+                        let plain = decrypt(source, &args.from, &key, item);
+                        values.insert(in_target, plain.map_err(|it| self.with_advice(it))?);
                     }
                     Treatment::PartOf(counter) => counters.push(counter.to_owned()),
                     Treatment::LeftOut(app) => drop(self.left_out.insert(app.to_owned())),
+                    Treatment::OfOtherApp => self.counts.skipped += 1,
                     // Events are a JSON list, and what else an outbox keeps is an object.
                     Treatment::Outbox if self.waiting.len() < WAITING_SAMPLE => {
                         let is_events = !source
@@ -115,7 +186,7 @@ impl Copy<'_> {
             self.report_progress();
         }
         let mut after = None;
-        while let Some(counters) = self.next_counter_rows(source, &args.from, &mut after).await? {
+        while let Some(counters) = self.next_counter_rows(&rules, &args.from, &mut after).await? {
             let rows = Vec::from_iter(counters.iter().map(|key| (Row::Counter(key.clone()), None)));
             self.copy_rows(&rows, Vec::new(), counters).await?;
         }
@@ -130,14 +201,16 @@ impl Copy<'_> {
         counters: Vec<String>,
     ) -> Result<(), Failure> {
         let not_noted = |error| failed(MANIFEST, "written", &error);
-        let manifest = self.manifest.filter(|_| !self.args.dry_run);
+        let manifest = if self.args.dry_run { None } else { self.manifest };
         if let Some(manifest) = manifest {
             manifest.note_copying(rows).await.map_err(not_noted)?;
         }
         self.copy_counters(counters).await?;
         self.copy_values(values).await?;
         // The counts do not say which rows still differ, so no later row counts as copied.
-        if let Some(manifest) = manifest.filter(|_| self.counts.is_exact()) {
+        if self.counts.is_exact()
+            && let Some(manifest) = manifest
+        {
             manifest.note_copied(rows).await.map_err(not_noted)?;
         }
         Ok(())
@@ -146,54 +219,47 @@ impl Copy<'_> {
     /// The pass over a target that cannot list its keys: the manifest knows those that the source has had.
     async fn pass_over_manifest(&mut self, manifest: &Manifest) -> Result<(), Failure> {
         let Self { args, source, target, .. } = *self;
-        output::note(&format!(
-            "{} cannot list its keys, so --prune deletes only what was copied to the same address.",
-            args.to
-        ));
+        let rules = self.rules(source, target);
+        let unread = |error| failed(MANIFEST, "read", &error);
+        let not_noted = |error| failed(MANIFEST, "written", &error);
+        // A row is in the manifest once for each address that it was copied to.
+        let mut seen = BTreeSet::new();
         let mut notes = manifest.notes();
-        while let Some(deleted) = manifest
-            .next_deleted(&mut notes)
-            .await
-            .map_err(|error| failed(MANIFEST, "read", &error))?
-        {
-            let mut rows = Vec::new();
-            let mut keys = Vec::new();
-            let mut counters = Vec::new();
-            for row in deleted {
-                let treatment = match &row {
-                    Row::Entry(key) => Treatment::of(key, source, target),
-                    Row::Counter(key) => Treatment::PartOf(key),
-                };
-                match treatment {
-                    Treatment::Value(in_target) => keys.push((row.key().to_owned(), in_target)),
-                    Treatment::PartOf(counter) => counters.push(counter.to_owned()),
-                    Treatment::LeftOut(_) => continue,
-                    Treatment::InboxId(_) | Treatment::Outbox | Treatment::Skipped => {}
-                }
-                rows.push(row);
-            }
-            let (in_source, in_target): (Vec<_>, Vec<_>) = keys.into_iter().unzip();
+        while let Some(rows) = manifest.next_deleted(&mut notes).await.map_err(unread)? {
+            let Deletions { rows, mut values, counters } = Deletions::of(rows, &rules);
+            values.retain(|(in_source, _)| seen.insert(in_source.clone()));
             // The source may have no other key with such a prefix left.
-            let prefixes = in_target.iter().chain(&counters).map(|key| prefix_of(key).to_owned());
-            self.prefixes.extend(prefixes);
-            let found = read(target, &args.to, &in_target).await?;
-            let found = in_target
-                .into_iter()
-                .zip(found)
-                .map(|(key, item)| Some(Listed { key, item: item? }));
-            let values = in_source.into_iter().zip(found).filter_map(|(key, it)| Some((key, it?)));
+            let keys = values.iter().map(|(_, in_target)| in_target).chain(&counters);
+            self.prefixes.extend(keys.map(|key| prefix_of(key).to_owned()));
             self.delete_counters(counters).await?;
-            self.delete_values(values.collect()).await?;
-            if args.prune && !args.dry_run {
-                let noted = manifest.note_deleted(&rows).await;
-                noted.map_err(|error| failed(MANIFEST, "written", &error))?;
+            let entries = self.entries_in_target(values).await?;
+            self.delete_values(entries).await?;
+            // The target has none of these rows, unless it has kept one for lack of `--prune`. The counts do not say which.
+            if !args.dry_run && self.counts.extra == 0 {
+                manifest.note_deleted(&rows).await.map_err(not_noted)?;
             }
         }
         Ok(())
     }
 
+    /// Those of [`Deletions::values`] that the target has, each under its key in the source.
+    async fn entries_in_target(
+        &self,
+        values: Vec<(String, String)>,
+    ) -> Result<BTreeMap<String, Listed>, Failure> {
+        let keys = Vec::from_iter(values.iter().map(|(_, in_target)| in_target.clone()));
+        let found = read(self.target, &self.args.to, &keys).await?;
+        let mut entries = BTreeMap::new();
+        for ((in_source, key), item) in values.into_iter().zip(found) {
+            if let Some(item) = item {
+                entries.insert(in_source, Listed { key, item });
+            }
+        }
+        Ok(entries)
+    }
+
     pub(super) async fn pass_over_target(&mut self) -> Result<(), Failure> {
-        let Self { args, source, target, prefix, manifest, .. } = *self;
+        let Self { args, source, target, listed_prefix, manifest, .. } = *self;
         if !target.store.can_list() && manifest.is_none() {
             output::note(&format!(
                 "{} cannot list its keys, so nothing is deleted there.",
@@ -201,35 +267,32 @@ impl Copy<'_> {
             ));
             return Ok(());
         }
-        if args.prune && self.counts.read == 0 {
-            let what = format!("{} has no entries, so --prune deletes nothing", args.from);
-            let help = match manifest {
-                Some(_) => {
-                    "delete the copied keys with the target's own tools, and start the apps with --allow-leftovers"
-                }
-                None => "check its address and its database",
-            };
-            return Err(Failure::new("OUTR-0030", Exit::Failed, what).help(help));
-        }
         if let Some(manifest) = manifest {
             return self.pass_over_manifest(manifest).await;
         }
+        if args.prune && self.counts.read + self.counts.skipped == 0 {
+            let what = format!("{} has no entries, so --prune deletes nothing", args.from);
+            let failure = Failure::new("OUTR-0030", Exit::Failed, what);
+            return Err(failure.help("check its address and its database"));
+        }
         // The actors of the target may be those that the source has in another namespace.
         let keeps_actors = !self.has_actors && !self.left_out.is_empty();
-        let mut walk = target.store.walk(prefix);
+        let rules = self.rules(target, source);
+        let mut walk = target.store.walk(listed_prefix);
         while let Some(page) =
             walk.next().await.map_err(|error| failed(&args.to, "read", &error))?
         {
             let mut values = BTreeMap::new();
             let mut counters = Vec::new();
             for entry in page {
-                match Treatment::of(&entry.key, target, source) {
+                match rules.for_entry(&entry.key) {
                     Treatment::Value(_)
                         if keeps_actors && target.actor_key(&entry.key).is_some() => {}
                     Treatment::Value(in_source) => drop(values.insert(in_source, entry)),
                     Treatment::PartOf(counter) => counters.push(counter.to_owned()),
                     Treatment::InboxId(_)
                     | Treatment::LeftOut(_)
+                    | Treatment::OfOtherApp
                     | Treatment::Outbox
                     | Treatment::Skipped => {}
                 }
@@ -239,7 +302,7 @@ impl Copy<'_> {
             self.report_progress();
         }
         let mut after = None;
-        while let Some(counters) = self.next_counter_rows(target, &args.to, &mut after).await? {
+        while let Some(counters) = self.next_counter_rows(&rules, &args.to, &mut after).await? {
             self.delete_counters(counters).await?;
         }
         Ok(())
@@ -248,15 +311,15 @@ impl Copy<'_> {
     /// The next counters that an embedded store keeps outside its entries.
     async fn next_counter_rows(
         &self,
-        open: &OpenStateStore,
+        rules: &Rules<'_>,
         name: &str,
         after: &mut Option<String>,
     ) -> Result<Option<Vec<String>>, Failure> {
-        let AnyStore::Embedded(store) = &open.store else { return Ok(None) };
+        let AnyStore::Embedded(store) = &rules.own.store else { return Ok(None) };
         let keys = store.counters(name.trim_start_matches(EMBEDDED), after.as_deref()).await;
         let mut keys = keys.map_err(|error| failed(name, "read", &error))?;
         *after = keys.last().cloned();
-        keys.retain(|key| key.starts_with(self.prefix));
+        keys.retain(|key| key.starts_with(self.listed_prefix) && !rules.excludes(key));
         Ok(after.is_some().then_some(keys))
     }
 
