@@ -15,8 +15,12 @@ fn copy(node: &Node, words: &[&str]) -> Result<Value> {
 }
 
 fn copy_for(app: &str, node: &Node, words: &[&str]) -> Result<Value> {
+    state_command("copy", app, node, words)
+}
+
+fn state_command(name: &str, app: &str, node: &Node, words: &[&str]) -> Result<Value> {
     let mut command = Command::new(tools::binary()?);
-    command.args(["state", "copy", "--json", "--app-id", app, "--resources-path"]);
+    command.args(["state", name, "--json", "--app-id", app, "--resources-path"]);
     let output = command
         .arg(node.home.join("resources"))
         .arg("--data-dir")
@@ -116,8 +120,6 @@ fn no_app_takes_the_encryption_of_another_for_its_values() -> Result<()> {
         Start::sidecar(app).data(&shop.data).resource("new.yaml", document).ready()
     };
     let old = component("old", "state.outrigger", "v1", &[]);
-    let gone = json!([{"key": "gone", "value": 1}]);
-    assert_eq!(start("plain", &old)?.post("/v1.0/state/old", &gone)?.status, 204);
     for app in ["shop", "cars", "plain"] {
         let node = start(app, &old)?;
         assert_eq!(node.post("/v1.0/state/old", &json!([{"key": "k", "value": app}]))?.status, 204);
@@ -135,41 +137,53 @@ fn no_app_takes_the_encryption_of_another_for_its_values() -> Result<()> {
     };
 
     // One run is enough for apps that share their key.
-    assert_eq!(copy_with("shop", &of_shop, &[])?["written"], 7);
+    assert_eq!(copy_with("shop", &of_shop, &[])?["written"], 6);
     assert_eq!(read("cars", &of_shop)?, "cars");
     for name in ["new", "another-name"] {
         let refusal = start("plain", &in_redis(name, &[])).err().map(|it| it.to_string());
-        assert!(refusal.as_ref().is_some_and(|it| it.contains("--only-app")), "{refusal:?}");
+        assert!(refusal.as_ref().is_some_and(|it| it.contains("for another app")), "{refusal:?}");
     }
 
+    // The others get their own form back as after any change of keys.
     let key_of_cars = "b2".repeat(16);
-    let of_cars = in_redis("new", &[("primaryEncryptionKey", &key_of_cars)]);
-    let of_plain = in_redis("new", &[("allowUnencrypted", "true")]);
-    for (app, document) in [("cars", &of_cars), ("plain", &of_plain)] {
-        assert!(copy_with(app, document, &[]).unwrap_err().to_string().contains("--only-app"));
+    let of_cars = [("primaryEncryptionKey", &*key_of_cars)];
+    let refusal = copy_with("cars", &in_redis("new", &of_cars), &["--only-app"]).unwrap_err();
+    assert!(refusal.to_string().contains("for another app"), "{refusal}");
+    for (app, own_keys) in [("cars", &of_cars[..]), ("plain", &[])] {
+        let meanwhile = in_redis("new", &[own_keys, &[("secondaryEncryptionKey", &*key)]].concat());
+        assert_eq!(read(app, &meanwhile)?, app);
+        state_command("reencrypt", app, &start(app, &meanwhile)?, &["new"])?;
+        assert_eq!(read(app, &in_redis("new", own_keys))?, app);
     }
-    assert_eq!(copy_with("cars", &of_cars, &["--only-app"])?["written"], 2);
-    assert_eq!(start("plain", &old)?.send("DELETE", "/v1.0/state/old/gone", &[], b"")?.status, 204);
-    let refusal = copy_with("plain", &of_plain, &["--only-app"]).unwrap_err().to_string();
-    assert!(refusal.contains("repeat it with --prune"), "{refusal}");
-    assert_eq!(copy_with("plain", &of_plain, &["--only-app", "--prune"])?["deleted"], 1);
-    assert_eq!(read("cars", &of_cars)?, "cars");
-    assert_eq!(read("plain", &in_redis("new", &[]))?, "plain");
 
-    // An app that has written since keeps that, and needs the other key only for the copy.
-    assert_eq!(copy_with("cars", &of_shop, &["--only-app", "--overwrite"])?["written"], 2);
-    let newer = json!([{"key": "newer", "value": 1}]);
-    assert_eq!(start("cars", &of_cars)?.post("/v1.0/state/new", &newer)?.status, 204);
-    let both_keys = [("primaryEncryptionKey", &*key_of_cars), ("secondaryEncryptionKey", &*key)];
-    assert_eq!(copy_with("cars", &in_redis("new", &both_keys), &["--only-app"])?["extra"], 1);
-    assert_eq!(read("cars", &of_cars)?, "cars");
-
-    // A later run for the first app does not encrypt the values of an app without a key again.
-    assert_eq!(copy_with("cars", &of_shop, &["--only-app", "--overwrite"])?["written"], 2);
+    // A later run for the first app does not undo that.
+    let of_plain = in_redis("new", &[]);
+    assert!(copy_with("shop", &of_shop, &[]).unwrap_err().to_string().contains("--only-app"));
+    assert_eq!(copy_with("plain", &of_plain, &["--only-app"])?["same"], 2);
+    let shares_key = [("primaryEncryptionKey", &*key), ("secondaryEncryptionKey", &*key_of_cars)];
+    state_command("reencrypt", "cars", &start("cars", &in_redis("new", &shares_key))?, &["new"])?;
     let refusal = copy_with("shop", &of_shop, &[]).unwrap_err().to_string();
     assert!(refusal.contains("an app without an encryption key"), "{refusal}");
     assert_eq!(read("plain", &of_plain)?, "plain");
     assert_eq!(read("shop", &of_shop)?, "shop");
+    Ok(())
+}
+
+#[test]
+fn a_run_with_a_key_encrypts_what_an_earlier_run_has_copied_without_one() -> Result<()> {
+    let redis = Redis::start(&[])?;
+    let address = redis.address();
+    let old = component("old", "state.outrigger", "v1", &[]);
+    let node = Start::sidecar("shop").resource("old.yaml", &old).ready()?;
+    assert_eq!(node.post("/v1.0/state/old", &json!([{"key": "k", "value": 1}]))?.status, 204);
+    assert_eq!(node.post("/v1.0-alpha1/counters/old/c", &json!({"add": 5}))?.status, 204);
+    let key = "a1".repeat(16);
+    let plain = [("redisHost", &*address)];
+    let encrypted = [("redisHost", &*address), ("primaryEncryptionKey", &*key)];
+    for (entries, written) in [(&plain[..], 2), (&encrypted, 2), (&encrypted, 0)] {
+        node.home.write("resources/new.yaml", &component("new", "state.redis", "v1", entries))?;
+        assert_eq!(copy(&node, &["embedded:old", "new"])?["written"], written);
+    }
     Ok(())
 }
 

@@ -43,6 +43,12 @@ RELAY_SOCKET="$3" exec '{}' --exact companion::double::relay
         Ok(double)
     }
 
+    /// Replaces the external system with one that has no data.
+    pub(super) fn empty(&mut self) -> Result<()> {
+        self.system = Program::start(&self.folder.join("system.sock"))?;
+        Ok(())
+    }
+
     pub(super) fn path(&self) -> PathBuf {
         self.folder.join("outrigger-components")
     }

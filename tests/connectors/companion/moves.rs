@@ -4,8 +4,8 @@ use super::{double::Double, ensure_refused, has, saves, store, upgrades::new_nod
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use outrigger_tests::{
-    App, Reply, Start, app::subscriptions, components::component, eventually, http::Connection,
-    orders::outrigger, ports,
+    App, Node, Reply, Start, app::subscriptions, components::component, eventually,
+    http::Connection, orders::outrigger, ports,
 };
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -28,12 +28,44 @@ fn copy(double: &Double, document: &str, flags: &str) -> Result<Value> {
 }
 
 fn copy_for(app: &str, double: &Double, document: &str, flags: &str) -> Result<Value> {
+    copy_to(double, app, double, document, flags)
+}
+
+/// Copies from the data folder of `double` to the external system of `database`.
+fn copy_to(
+    database: &Double,
+    app: &str,
+    double: &Double,
+    document: &str,
+    flags: &str,
+) -> Result<Value> {
     double.folder.write("resources/c.yaml", document)?;
     let folder = double.folder.path().display();
     let line = format!(
         "state copy embedded:store store --app-id {app} --data-dir {folder}/data --resources-path {folder}/resources {flags}"
     );
-    outrigger(&line, &[("OUTRIGGER_COMPONENTS_PROGRAM", double.path().display().to_string())])
+    outrigger(&line, &[("OUTRIGGER_COMPONENTS_PROGRAM", database.path().display().to_string())])
+}
+
+fn app_with_cars() -> Result<App> {
+    App::start(|request| match request.path.as_str() {
+        "/dapr/config" => Reply::json(&json!({"entities": ["Car"]})),
+        _ => Reply::status(200),
+    })
+}
+
+fn wake_car(node: &Node) {
+    eventually("the actor", || {
+        let woken = node.post("/v1.0/actors/Car/7/method/wake", &Value::Null);
+        woken.ok().filter(|it| it.status == 200)
+    });
+}
+
+fn save_car(node: &Node, owner: &str) -> Result<()> {
+    wake_car(node);
+    let change = json!([{"operation": "upsert", "request": {"key": "owner", "value": owner}}]);
+    assert_eq!(node.post("/v1.0/actors/Car/7/state", &change)?.status, 204);
+    Ok(())
 }
 
 #[test]
@@ -183,21 +215,78 @@ fn the_deletion_of_the_last_key_is_copied() -> Result<()> {
 }
 
 #[test]
-fn a_store_does_not_move_to_a_database_that_was_emptied_after_the_copy() -> Result<()> {
-    let double = Double::new()?;
+fn each_app_needs_a_new_copy_once_the_database_was_emptied() -> Result<()> {
+    let mut double = Double::new()?;
     let host = format!("127.0.0.1:{}", ports::free());
     let moved = store("store", &[("host", &host), ("embedded", "false")]);
-    let mut node = new_node(&double, &store("store", &[("host", &host)]))?.ready()?;
-    assert!(saves(&node, "a"));
-    node.stop()?;
+    let apps = ["shop", "cars"];
+    for app in apps {
+        let mut node = app_node(app, &double, &store("store", &[("host", &host)])).ready()?;
+        assert!(saves(&node, "a"));
+        node.stop()?;
+    }
     copy(&double, &moved, "")?;
-    let mut stranger = double.runtime().resource("c.yaml", &moved).ready()?;
-    assert_eq!(stranger.send("DELETE", "/v1.0/state/store/a", &[], b"")?.status, 204);
-    stranger.stop()?;
+    double.empty()?;
 
-    ensure_refused(new_node(&double, &moved)?, "--app-id shop --overwrite")?;
-    assert_eq!(copy(&double, &moved, "--overwrite")?["written"], 1);
-    assert!(has(&new_node(&double, &moved)?.ready()?, "a"));
+    for (app, cause) in apps.into_iter().zip(["has been emptied", "cars||a"]) {
+        ensure_refused(app_node(app, &double, &moved), cause)?;
+        assert_eq!(copy_for(app, &double, &moved, "--only-app")?["written"], 1);
+        assert!(has(&app_node(app, &double, &moved).ready()?, "a"));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_copy_to_another_spelling_of_the_address_undoes_no_write_after_the_move() -> Result<()> {
+    let double = Double::new()?;
+    let port = ports::free();
+    let document = |host: &str, more: &[(&str, &str)]| {
+        store("store", &[&[("host", &*format!("{host}:{port}"))], more].concat())
+    };
+    let mut node = new_node(&double, &document("127.0.0.1", &[]))?.ready()?;
+    assert!(saves(&node, "gone"));
+    node.stop()?;
+    copy(&double, &document("127.0.0.1", &[]), "")?;
+
+    let moved = document("localhost", &[("embedded", "false")]);
+    let node = new_node(&double, &moved)?.ready()?;
+    assert!(has(&node, "gone"));
+    assert_eq!(node.send("DELETE", "/v1.0/state/store/gone", &[], b"")?.status, 204);
+    assert!(copy(&double, &moved, "").unwrap_err().to_string().contains("were deleted since"));
+    assert!(!has(&node, "gone"));
+    Ok(())
+}
+
+#[test]
+fn the_actors_of_two_namespaces_move_only_to_keys_of_their_own() -> Result<()> {
+    let double = Double::new()?;
+    let app = app_with_cars()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let document = |more: &[(&str, &str)]| {
+        let usual = [("host", &*host), ("actorStateStore", "true"), ("keyPrefix", "namespace")];
+        store("store", &[&usual, more].concat())
+    };
+    let start = |namespace: &str, document: &str| {
+        app_node("shop", &double, document).environment("NAMESPACE", namespace).app_port(app.port)
+    };
+    for namespace in ["eu", "us"] {
+        let mut node = start(namespace, &document(&[])).ready()?;
+        save_car(&node, namespace)?;
+        node.stop()?;
+    }
+    copy(&double, &document(&[]), "--namespace eu")?;
+    let refusal = copy(&double, &document(&[]), "--namespace us").unwrap_err().to_string();
+    assert!(refusal.contains("those of eu/shop under the same keys"), "{refusal}");
+
+    let moved = document(&[("namespaceScoped", "true"), ("embedded", "false")]);
+    copy(&double, &moved, "--namespace us")?;
+    ensure_refused(start("eu", &moved), "which they no longer use")?;
+    copy(&double, &moved, "--namespace eu")?;
+    for namespace in ["eu", "us"] {
+        let node = start(namespace, &moved).ready()?;
+        wake_car(&node);
+        assert_eq!(node.get("/v1.0/actors/Car/7/state/owner")?.json(), namespace);
+    }
     Ok(())
 }
 
@@ -262,6 +351,7 @@ fn delayed_events_move_with_their_app_whatever_their_source_is() -> Result<()> {
     ensure_refused(app_node("cars", &double, &moved), REFUSAL)?;
     let subscriber = app_node("shop", &double, &moved).app_port(app.port).ready()?;
     eventually("the subscription", || subscriber.log().find(r#""msg":"subscribed""#));
+    ensure!(subscriber.log().contains("delayed events of cars"), "{}", subscriber.log());
     ensure_refused(app_node("cars", &double, &moved), REFUSAL)?;
     let adopting = bus(&[("embedded", "false"), ("adopts", "embedded:bus")]);
     let _publisher = app_node("cars", &double, &adopting).ready()?;
@@ -292,52 +382,44 @@ fn a_failed_copy_stops_a_move_to_another_host_unless_that_is_allowed() -> Result
 #[test]
 fn each_app_needs_a_copy_to_its_own_database() -> Result<()> {
     let double = Double::new()?;
+    let of_cars = Double::new()?;
     let host = format!("127.0.0.1:{}", ports::free());
-    let document = |database: &str, more: &[(&str, &str)]| {
-        store("store", &[&[("host", &*host), ("databaseName", database)], more].concat())
-    };
-    let start = |app: &str, more: &[(&str, &str)]| app_node(app, &double, &document(app, more));
+    let unmoved = store("store", &[("host", &host)]);
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
     for app in ["shop", "cars"] {
-        let mut node = start(app, &[]).ready()?;
+        let mut node = app_node(app, &double, &unmoved).ready()?;
         assert!(saves(&node, "a"));
         node.stop()?;
     }
-    copy(&double, &document("shop", &[]), "")?;
-    let moved = [("embedded", "false")];
-    let _shop = start("shop", &moved).ready()?;
+    copy(&double, &unmoved, "")?;
+    let _shop = app_node("shop", &double, &moved).ready()?;
+    let cars = |document: &str| {
+        app_node("cars", &double, document)
+            .environment("OUTRIGGER_COMPONENTS_PROGRAM", of_cars.path())
+    };
     // Without the entry, it follows the record that the other app has made.
-    ensure_refused(start("cars", &[]), "embedded:store store --app-id cars")?;
-    copy_for("cars", &double, &document("cars", &[]), "")?;
-    assert!(has(&start("cars", &moved).ready()?, "a"));
+    ensure_refused(cars(&unmoved), "embedded:store store --app-id cars")?;
+    copy_to(&of_cars, "cars", &double, &unmoved, "")?;
+    assert!(has(&cars(&moved).ready()?, "a"));
     Ok(())
 }
 
 #[test]
 fn no_app_moves_before_the_actors_of_all_are_copied() -> Result<()> {
-    let app = App::start(|request| match request.path.as_str() {
-        "/dapr/config" => Reply::json(&json!({"entities": ["Car"]})),
-        _ => Reply::status(200),
-    })?;
-    for database_of_cars in ["shop", "cars"] {
+    let app = app_with_cars()?;
+    let other = Double::new()?;
+    for has_own_database in [false, true] {
         let double = Double::new()?;
         let host = format!("127.0.0.1:{}", ports::free());
-        let document = |database: &str, more: (&str, &str)| {
-            store("store", &[("host", &host), ("databaseName", database), more])
-        };
-        let of_cars = document(database_of_cars, ("actorStateStore", "true"));
+        let of_cars = store("store", &[("host", &host), ("actorStateStore", "true")]);
         let mut cars = app_node("cars", &double, &of_cars).app_port(app.port).ready()?;
-        eventually("the actor", || {
-            let woken = cars.post("/v1.0/actors/Car/7/method/wake", &Value::Null);
-            woken.ok().filter(|it| it.status == 200)
-        });
-        let change = json!([{"operation": "upsert", "request": {"key": "speed", "value": 1}}]);
-        assert_eq!(cars.post("/v1.0/actors/Car/7/state", &change)?.status, 204);
+        save_car(&cars, "ada")?;
         cars.stop()?;
 
-        let moved = document("shop", ("embedded", "false"));
+        let moved = store("store", &[("host", &host), ("embedded", "false")]);
         copy(&double, &moved, "")?;
         ensure_refused(app_node("shop", &double, &moved), "embedded:store store --app-id cars")?;
-        copy_for("cars", &double, &of_cars, "")?;
+        copy_to(if has_own_database { &other } else { &double }, "cars", &double, &of_cars, "")?;
         app_node("shop", &double, &moved).ready()?;
     }
     Ok(())

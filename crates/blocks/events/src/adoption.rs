@@ -128,6 +128,8 @@ pub struct DelayedEvents {
     pub own: Option<String>,
     /// The topic and the due time of the last one that no app can adopt.
     pub unadoptable: Option<(String, Wall)>,
+    /// The storage names of the other apps that are known to have published one.
+    pub other_publishers: BTreeSet<String>,
 }
 
 impl DelayedEvents {
@@ -151,7 +153,7 @@ impl DelayedEvents {
         while let Some(Row { key: (_, due_ms, _), value: later, .. }) = rows.next().await? {
             match Heir::of(&later) {
                 heir if heir.is(app) => found.own = Some(later.topic),
-                Heir::Publisher(_) => {}
+                Heir::Publisher(other) => drop(found.other_publishers.insert(other)),
                 Heir::Source(id) if known.contains(id.as_str()) => {}
                 Heir::Source(_) | Heir::Nobody => {
                     found.unadoptable = Some((later.topic, Wall(due_ms)));

@@ -72,6 +72,7 @@ impl Prefix {
             StoredKey::ActorValue { .. }
             | StoredKey::ActorFence { .. }
             | StoredKey::EncryptionMark { .. }
+            | StoredKey::CopyMark { .. }
             | StoredKey::ShardGuard { .. }
             | StoredKey::ShardProgress { .. }
             | StoredKey::ShardMarker { .. }

@@ -72,7 +72,7 @@ fn replacement(key: String, etag: Option<String>, number: i64, ttl: Ttl) -> Chan
 }
 
 /// A counter as it was read.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Tally {
     /// `None` if it has no addition.
     pub value: Option<i64>,
@@ -123,19 +123,6 @@ impl Tally {
             }
         }
         Ok(tally)
-    }
-
-    /// Whether `store` has a part of the counter with the physical `key` that is no number with these keys.
-    ///
-    /// # Errors
-    /// See [`GetError`].
-    pub async fn is_unreadable(
-        store: &AnyStore,
-        encryption: &Encryption,
-        key: &str,
-    ) -> Result<bool, GetError> {
-        let items = store.get_many(&Vec::from_iter(parts(key))).await?;
-        Ok(items.into_iter().any(|item| subtotal(item, encryption).is_err()))
     }
 
     /// When it begins anew, if it has a lifetime.

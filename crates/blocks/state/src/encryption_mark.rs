@@ -4,8 +4,8 @@
 //!   key = prefix of the app ++ "||encrypted:" ++ name of the component        shop||||encrypted:statestore
 //! ```
 //!
-//! For a runtime, only the presence of the key counts. No app can name it, and listings, queries and moves between shards pass it
-//! by, because it has the separator after the prefix. It begins with the prefix because a database user may be limited to such keys.
+//! Only the presence of the key counts. No app can name it, and listings, queries and moves between shards pass it by, because
+//! it has the separator after the prefix. It begins with the prefix because a database user may be limited to such keys.
 //!
 //! A renamed component would not find its mark. So an external store also has a [`Roster`], with `@` and the app's id for a name.
 
@@ -30,8 +30,6 @@ use std::{
 
 /// JSON, since some stores hold nothing else.
 const VALUE: &str = "true";
-/// The value of a mark that a copy has set for another app. That app's first encrypted write replaces it.
-const PROVISIONAL: &str = r#""provisional""#;
 /// How many values are examined in a store that has no mark.
 const SAMPLE_ENTRIES: usize = 16;
 /// How long the other shards are waited for after one has responded.
@@ -119,15 +117,11 @@ impl EncryptionMark {
         self
     }
 
-    /// Sets a provisional mark for another app, whose values a copy to the component `name` is about to encrypt. A mark that is there
-    /// stays as it is.
+    /// Sets the mark for another app, whose values a copy to the component `name` is about to encrypt.
     ///
     /// # Errors
     /// If the store fails.
-    pub async fn set_provisional(self, name: &str, deadline: Deadline) -> Result<(), ApplyError> {
-        if read(&self.store, &self.key).await?.is_some() {
-            return Ok(());
-        }
+    pub async fn set_for_other_app(self, name: &str, deadline: Deadline) -> Result<(), ApplyError> {
         // With a roster, that app finds the mark even if its component has another name.
         let roster = Roster {
             app: self.prefix.trim_end_matches(KEY_SEPARATOR).to_owned(),
@@ -137,15 +131,7 @@ impl EncryptionMark {
         // The app's own roster also has its other components.
         let has_roster = read(&self.store, &self.key_of(&roster.name())).await?.is_some();
         let mark = if has_roster { self } else { self.with_roster(roster) };
-        mark.set(PROVISIONAL, deadline).await.map(drop).ok_or_else(no_response)
-    }
-
-    /// Whether only a copy for another app has encrypted values under this prefix.
-    ///
-    /// # Errors
-    /// If the store fails.
-    pub async fn is_provisional(&self) -> Result<bool, ApplyError> {
-        Ok(read(&self.store, &self.key).await?.is_some_and(|it| it.data == PROVISIONAL))
+        mark.set(deadline).await.map(drop).ok_or_else(no_response)
     }
 
     fn key_of(&self, component: &str) -> String {
@@ -181,7 +167,7 @@ impl EncryptionMark {
     /// Sets the mark or looks for it, and remembers the result.
     async fn visit(&self, deadline: Deadline) -> Result<(), ApplyError> {
         let writes = match (&self.encryption.primary, &self.encryption.secondary) {
-            (Some(_), _) => self.set(VALUE, self.halved(deadline)).await,
+            (Some(_), _) => self.set(self.halved(deadline)).await,
             // This is how encryption is switched on and off, while other runtimes may have a primary key.
             (None, Some(_)) => Some(Writes::Allowed),
             (None, None) => Some(self.look(deadline).await?),
@@ -275,9 +261,9 @@ impl EncryptionMark {
     }
 
     /// Returns `None` if the next write should try again. An encrypted write never fails for the sake of the mark.
-    async fn set(&self, value: &str, deadline: Deadline) -> Option<Writes> {
+    async fn set(&self, deadline: Deadline) -> Option<Writes> {
         let put = |place: AnyStore| async move {
-            put_json(&place, &self.key, value.to_owned(), deadline).await?;
+            put_json(&place, &self.key, VALUE.to_owned(), deadline).await?;
             // In a request of its own, since not every store has transactions.
             match &self.roster {
                 Some(roster) => {
@@ -393,7 +379,7 @@ impl fmt::Debug for EncryptionMark {
     }
 }
 
-async fn put_json(
+pub(crate) async fn put_json(
     place: &AnyStore,
     key: &str,
     json: String,
@@ -404,7 +390,7 @@ async fn put_json(
     place.apply(vec![Change::Set(set)], Vec::new(), deadline).await.map(drop)
 }
 
-async fn read(place: &AnyStore, key: &str) -> Result<Option<Item>, ApplyError> {
+pub(crate) async fn read(place: &AnyStore, key: &str) -> Result<Option<Item>, ApplyError> {
     match place.get(key).await.map_err(GetError::before_write) {
         Err(error) if rejects_the_key(&error) => Ok(None),
         found => found,
@@ -412,7 +398,7 @@ async fn read(place: &AnyStore, key: &str) -> Result<Option<Item>, ApplyError> {
 }
 
 /// Whether the store is up and does not take the key of a mark. Such a store goes without one.
-fn rejects_the_key(error: &ApplyError) -> bool {
+pub(crate) fn rejects_the_key(error: &ApplyError) -> bool {
     match error {
         ApplyError::Key(_) => true,
         ApplyError::Status(status) => matches!(

@@ -42,7 +42,7 @@ fn of_key(store: String, key: &str) -> Ownership {
         | StoredKey::ShardProgress { prefix } => prefix,
         StoredKey::CounterPart { counter, .. } => counter,
         StoredKey::Outbox { shard_prefix, .. } => shard_prefix.unwrap_or_default(),
-        StoredKey::Foreign(key) => key,
+        StoredKey::CopyMark { .. } | StoredKey::Foreign(_) => key,
     };
     let (prefix, _) = with_prefix.split_once(KEY_SEPARATOR).unwrap_or_default();
     Ownership::of_key_prefix("state", store, prefix)

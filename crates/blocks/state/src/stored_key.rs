@@ -10,6 +10,7 @@ const COUNTER: &str = "||counter||";
 const SHARD_KEY: &str = "||of||";
 const OUTBOX: &str = "outbox||";
 const ENCRYPTED: &str = "||encrypted:";
+const COPIED: &str = "||copied:";
 const SHARD_GUARD: &str = "||shards||";
 const SHARD_PROGRESS: &str = "||progress||shards||";
 const SHARD_MARKER: &str = "||moved||";
@@ -34,6 +35,8 @@ pub enum StoredKey<'a> {
     Outbox { shard_prefix: Option<&'a str>, app: &'a str, name: &'a str },
     /// `PREFIX||encrypted:COMPONENT`: the values of that component are encrypted.
     EncryptionMark { prefix: &'a str, component: &'a str },
+    /// `||copied:COMPONENT`: the embedded data of that component was copied to this database.
+    CopyMark { component: &'a str },
     /// `||shards||PREFIX`: the map of a sharded store.
     ShardGuard { prefix: &'a str },
     /// `||progress||shards||PREFIX`: how far its keys have moved.
@@ -58,6 +61,7 @@ impl<'a> StoredKey<'a> {
         let first_part = text.find(KEY_SEPARATOR).map_or(0, |at| at + KEY_SEPARATOR.len());
         let (prefix, rest) = text.split_at(first_part);
         Self::of_shards(text)
+            .or_else(|| text.strip_prefix(COPIED).map(|component| Self::CopyMark { component }))
             .or_else(|| Self::of_counter(text))
             .or_else(|| Self::of_outbox(None, text))
             .or_else(|| Self::of_component("", text))
@@ -181,6 +185,7 @@ impl fmt::Display for StoredKey<'_> {
             Self::EncryptionMark { prefix, component } => {
                 write!(f, "{prefix}{ENCRYPTED}{component}")
             }
+            Self::CopyMark { component } => write!(f, "{COPIED}{component}"),
             Self::ShardGuard { prefix } => write!(f, "{SHARD_GUARD}{prefix}"),
             Self::ShardProgress { prefix } => write!(f, "{SHARD_PROGRESS}{prefix}"),
             Self::ShardMarker { name } => write!(f, "{SHARD_MARKER}{name}"),
@@ -224,6 +229,7 @@ mod tests {
                 Outbox { shard_prefix: Some("shop||"), app: "shop", name: "00" },
             ),
             ("shop||||encrypted:db", EncryptionMark { prefix: "shop||", component: "db" }),
+            ("||copied:db", CopyMark { component: "db" }),
             ("||shards||shop||", ShardGuard { prefix: "shop||" }),
             ("||progress||shards||", ShardProgress { prefix: "" }),
             ("||moved||1||2||x", ShardMarker { name: "1||2||x" }),

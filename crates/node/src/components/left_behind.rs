@@ -4,9 +4,9 @@
 //! the data of a trial, so it is refused only with `--strict-resources`.
 
 use super::{
-    manifest::{Manifest, RowChange, location_of},
+    manifest::{Manifest, RowChange},
     moves::{Successor, Unrecorded},
-    stand_in::{RecordError, has_data},
+    stand_in::{DataError, RecordError, has_data},
 };
 use crate::{
     Node,
@@ -20,13 +20,9 @@ use outrigger_events::{DelayedEvents, find_unread_topic, find_waiting_group};
 use outrigger_kernel::{AppName, Wall, non_default_namespace};
 use outrigger_keyspace::{Level, Space, StoreFault};
 use outrigger_server::{Adopts, clock::rfc3339, factory::EMBEDDED};
-use outrigger_state::{AnyStore, AppKeys, Store, StoredKey};
-use std::{collections::BTreeSet, slice};
+use std::collections::BTreeSet;
 
 const SAME_FLAGS: &str = "give it the --data-dir and --resources-path of that app; if the runtimes are the nodes of a cluster, run `outrigger run --app-id idle --data-dir DIR` on each meanwhile";
-
-/// How many of an app's keys are looked up in the external system before a move.
-const SAMPLE_KEYS: usize = 16;
 
 /// Whether the move is recorded. From then on, no app runs on the embedded store, and others may write to the external system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,15 +46,14 @@ pub(super) enum LeftBehind {
     },
     /// Events of a topic without groups, such as dead letters.
     UnreadTopic(String),
+    /// Delayed events of these other apps, which may never start again.
+    EventsOfOtherApps(BTreeSet<String>),
     Change(RowChange),
     ChangeOfOtherApp(RowChange),
-    /// All data, which the external system has lost since the copy. This is one of its keys.
-    Emptied(String),
-    /// All data, which was never copied to the `wanted` location.
-    CopiedElsewhere {
-        copied_to: String,
-        wanted: String,
-    },
+    /// The app's actors, which were copied to keys with this prefix, and now have another.
+    RenamedActors(String),
+    /// All data, which was copied to this location. The database is another one, or has been emptied.
+    CopiedElsewhere(String),
     NeverCopied,
 }
 
@@ -69,40 +64,43 @@ impl LeftBehind {
         stage: Stage,
     ) -> Result<Option<Self>, RecordError> {
         let unread = |fault: StoreFault| RecordError::Refused(fault.into());
-        let (target, keys) = match &leaving.successor {
-            Successor::Store { store, keys } => (store, keys),
+        let (target, keys, actor_prefix) = match &leaving.successor {
+            Successor::Store { store, keys, actor_prefix } => (store, keys, actor_prefix),
             Successor::Broker { adopts_events, app_ids } => {
                 return Self::find_events(space, leaving, *adopts_events, app_ids)
                     .await
                     .map_err(unread);
             }
         };
-        let location = location_of(target).to_owned();
-        let manifest = Manifest::of(space, &leaving.component, &location);
+        let mut manifest = Manifest::of(space, &leaving.component, target);
         let mut locations = manifest.locations().await.map_err(unread)?;
-        if !locations.contains(&location) && has_data(space, &leaving.component).await? {
-            return Ok(Some(match locations.pop() {
-                Some(copied_to) => Self::CopiedElsewhere { copied_to, wanted: location },
-                None => Self::NeverCopied,
-            }));
+        if !locations.is_empty() {
+            let located = manifest.locate(target).await;
+            located.map_err(|error| RecordError::Refused(DataError::External(Box::new(error))))?;
+        }
+        let here = [manifest.location().to_owned()];
+        if !locations.contains(&here[0]) && has_data(space, &leaving.component).await? {
+            return Ok(Some(locations.pop().map_or(Self::NeverCopied, Self::CopiedElsewhere)));
         }
         if locations.is_empty() {
             return Ok(None);
         }
-        let own = manifest.find_uncopied(slice::from_ref(&location), |key| keys.contains(key));
+        let own = manifest.find_uncopied(&here, |key| keys.contains(key));
         if let Some(change) = own.await.map_err(unread)? {
             return Ok(Some(Self::Change(change)));
+        }
+        if let Some(wanted) = actor_prefix
+            && let Some(copied) = manifest.actor_prefix(&keys.actor_prefix).await.map_err(unread)?
+            && copied != *wanted
+        {
+            return Ok(Some(Self::RenamedActors(copied)));
         }
         if stage == Stage::AfterMove {
             return Ok(None);
         }
         // The move takes the embedded store from the other apps too. Each of them may have a database of its own.
         let of_others = manifest.find_uncopied(&locations, |key| !keys.contains(key));
-        if let Some(change) = of_others.await.map_err(unread)? {
-            return Ok(Some(Self::ChangeOfOtherApp(change)));
-        }
-        let source = Store::new(space.clone(), &leaving.component.head.name);
-        Ok(find_lost_key(&source, target, keys).await?.map(Self::Emptied))
+        Ok(of_others.await.map_err(unread)?.map(Self::ChangeOfOtherApp))
     }
 
     async fn find_events(
@@ -124,7 +122,11 @@ impl LeftBehind {
         if let Some((topic, due)) = delayed.unadoptable {
             return Ok(Some(Self::UnadoptableEvents { topic, due }));
         }
-        Ok(find_unread_topic(&*snapshot, broker).await?.map(Self::UnreadTopic))
+        if let Some(topic) = find_unread_topic(&*snapshot, broker).await? {
+            return Ok(Some(Self::UnreadTopic(topic)));
+        }
+        let others = delayed.other_publishers;
+        Ok((!others.is_empty()).then_some(Self::EventsOfOtherApps(others)))
     }
 
     pub(super) fn is_refused_by(&self, node: &Node, stage: Stage) -> bool {
@@ -134,7 +136,9 @@ impl LeftBehind {
             Self::Events { .. } | Self::UnadoptableEvents { .. } | Self::UnreadTopic(_)
         );
         let is_too_late = needs_embedded_broker && stage == Stage::AfterMove;
-        if node.settings.allows_leftovers || is_too_late {
+        // They can adopt them only once some app has made the move.
+        let is_up_to_others = matches!(self, Self::EventsOfOtherApps(_));
+        if node.settings.allows_leftovers || is_too_late || is_up_to_others {
             return false;
         }
         !may_be_unwanted || node.settings.strictness == Strictness::Strict
@@ -150,7 +154,7 @@ impl LeftBehind {
             Self::Events { topic, group } => failure
                 .help(format!("{run_apps} until `outrigger topic show {name} {topic} --app-id {app_id}` shows no lag"))
                 .help(format!("if nobody reads as that group any more, run `outrigger topic delete-group {name} {topic} {group} --app-id {app_id}` meanwhile")),
-            Self::UnadoptedEvents(_) => {
+            Self::UnadoptedEvents(_) | Self::EventsOfOtherApps(_) => {
                 failure.help(Adopts { name: name.clone(), is_embedded: true }.advice(name))
             }
             Self::UnadoptableEvents { due, .. } => {
@@ -167,11 +171,7 @@ impl LeftBehind {
                 let command = format!("{}{prune} --only-app", copy_command(name, app));
                 failure.help(format!("for the app that has this key, run `{command}`")).help(SAME_FLAGS)
             }
-            Self::Emptied(_) => {
-                let command = copy_command(name, &leaving.app);
-                failure.help(format!("run `{command} --overwrite`")).help(SAME_FLAGS).help(ONLY_APP_ADVICE)
-            }
-            Self::CopiedElsewhere { .. } | Self::NeverCopied => {
+            Self::RenamedActors(_) | Self::CopiedElsewhere(_) | Self::NeverCopied => {
                 advise_copy(failure, leaving, None, stage)
             }
         };
@@ -180,10 +180,14 @@ impl LeftBehind {
 
     pub(super) fn warn(&self, leaving: &Unrecorded) {
         let name = &leaving.component.head.name;
-        // No copy is advised: the app is about to write to the external system, and a copy could undo that.
-        let remedy = format!(
-            "a runtime with the entry {EMBEDDED}: \"true\" can still read the embedded data"
-        );
+        let remedy = if matches!(self, Self::EventsOfOtherApps(_)) {
+            format!("each is delivered only if its app runs with adopts: \"embedded:{name}\"")
+        } else {
+            // No copy is advised: the app is about to write to the external system, and a copy could undo that.
+            format!(
+                "a runtime with the entry {EMBEDDED}: \"true\" can still read the embedded data"
+            )
+        };
         tracing::warn!(target: NOTICE, "{name} has left the embedded store, but {}; {remedy}", self.cause());
     }
 
@@ -201,40 +205,23 @@ impl LeftBehind {
             Self::UnreadTopic(topic) => {
                 format!("the topic {topic} has events or dead letters that no group reads")
             }
+            Self::EventsOfOtherApps(apps) => {
+                let apps = Vec::from_iter(apps.iter().map(String::as_str)).join(", ");
+                format!("delayed events of {apps} are waiting there")
+            }
             Self::Change(change) | Self::ChangeOfOtherApp(change) => {
                 let kind = if change.is_deletion { "deletion" } else { "last write" };
                 format!("the {kind} of {:.200?} has not been copied", change.row.key())
             }
-            Self::Emptied(key) => {
-                format!("its database no longer has the keys that were copied, such as {key:.200?}")
-            }
-            Self::CopiedElsewhere { copied_to, wanted } => {
-                format!("its data was copied to {copied_to}, and not to {wanted}")
-            }
+            Self::RenamedActors(prefix) => format!(
+                "the state of its actors was copied to keys that begin with {prefix:?}, which they no longer use"
+            ),
+            Self::CopiedElsewhere(location) => format!(
+                "its data was copied to {location}, and its database is another one or has been emptied since"
+            ),
             Self::NeverCopied => "no copy of its data is known".to_owned(),
         }
     }
-}
-
-/// A key of the app in `source`, if `target` has none of a sample. No note of a copy shows that a database was emptied afterwards.
-async fn find_lost_key(
-    source: &Store,
-    target: &AnyStore,
-    keys: &AppKeys,
-) -> Result<Option<String>, RecordError> {
-    let page = AnyStore::from(source.clone()).page(&keys.prefix, None).await;
-    let entries = page.map_err(|error| RecordError::Refused(error.into()))?.entries;
-    // Values with a lifetime may have ended, and actors may have other keys there.
-    let lasting = entries.into_iter().filter(|it| it.item.expires_at.is_none()).map(|it| it.key);
-    let values = lasting.filter(|key| matches!(StoredKey::parse(key), StoredKey::Value { .. }));
-    let sample = Vec::from_iter(values.filter(|key| keys.contains(key)).take(SAMPLE_KEYS));
-    for key in &sample {
-        // A database that fails is no proof of a loss.
-        if !matches!(target.get(key).await, Ok(None)) {
-            return Ok(None);
-        }
-    }
-    Ok(sample.into_iter().next())
 }
 
 /// Adds to `failure` how to copy the data, or the `change` that is missing.

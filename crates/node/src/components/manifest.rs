@@ -3,20 +3,21 @@
 //! The [move](super::moves) is refused unless the copy is complete and current. The external systems of stand-ins cannot list their
 //! keys, so `--prune` also finds the deleted rows here.
 //!
-//! Notes are kept by location, since each app may have its own database. But two locations may also be one database with two
-//! spellings. So a row that was copied to any location may be in each, until a copy there has seen that it is gone.
+//! Notes are kept by location, since each app may have its own database. A database names its location in a [`CopyMark`]. One without
+//! a mark goes by its address, which has many spellings. So a row that was copied to any location may be in each, until a copy there
+//! has seen that it is gone.
 
 use super::{backend::Backend, moves::is_state_store, stand_in};
 use crate::{Node, settings::app::AppSettings};
 use bytes::Bytes;
 use outrigger_command::failure::Failure;
-use outrigger_kernel::Wall;
+use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Page, Record, Snapshot, Space, StoreFault, Table, Write,
 };
 use outrigger_resources::{Body, Component};
 use outrigger_server::{factory::unusable, idempotency::digest};
-use outrigger_state::{AnyStore, Row};
+use outrigger_state::{AnyStore, ApplyError, CopyMark, EncryptionMark, Row};
 use std::{slice, time::Duration};
 
 /// By a component's name and type, the location of the copy, and the digest of a row's key, which may be as long as a key can be.
@@ -27,9 +28,11 @@ const BEGUN: Bytes = Bytes::new();
 /// How long the notes stay. A move does not delete them, since each app checks them at its own start.
 const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 const ROWS_PER_PAGE: usize = 250;
+const MARK_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 struct Note {
+    /// Empty in a note that is not about a row.
     #[prost(bytes = "bytes", tag = "1")]
     stored_key: Bytes,
     /// The external system has all writes of the row up to this revision. 0 while it is being copied, and in a tombstone.
@@ -38,6 +41,9 @@ struct Note {
     /// Whether the row is gone from both stores. That outdates the older notes of other locations.
     #[prost(bool, tag = "3")]
     is_tombstone: bool,
+    /// In the note about an app's actors: how the keys of their copies begin.
+    #[prost(string, tag = "4")]
+    actor_prefix: String,
 }
 
 /// The last change of a row.
@@ -67,6 +73,8 @@ pub struct Manifest {
     name: String,
     type_name: String,
     location: String,
+    /// Whether `location` is from the mark of the database, and not its address.
+    is_marked: bool,
     /// The revision at which the copy of this process began.
     began_at: u64,
 }
@@ -90,16 +98,20 @@ impl Node {
             .find(|it| it.head.name == name && is_state_store(it));
         let Some(component) = component else { return Ok(None) };
         let space = self.engines.space(Backend::Engine)?;
-        let manifest = Manifest::of(&space, component, location_of(target));
+        let mut manifest = Manifest::of(&space, component, target);
         // After one app has recorded the move, another may still be refused for its copy.
         let is_awaited = stand_in::is_embedded(&space, component).await?
             || !manifest.locations().await.map_err(|it| unusable(component, &it))?.is_empty();
-        Ok(is_awaited.then_some(manifest))
+        if !is_awaited {
+            return Ok(None);
+        }
+        manifest.locate(target).await.map_err(|it| unusable(component, &it))?;
+        Ok(Some(manifest))
     }
 }
 
 /// The server and the database of `store`, if it names them.
-pub(super) fn location_of(store: &AnyStore) -> &str {
+fn address_of(store: &AnyStore) -> &str {
     match store {
         AnyStore::External(store) => store.location().unwrap_or_default(),
         AnyStore::Embedded(_) => "",
@@ -107,9 +119,45 @@ pub(super) fn location_of(store: &AnyStore) -> &str {
 }
 
 impl Manifest {
-    pub(super) fn of(space: &Space, component: &Component, location: &str) -> Self {
+    /// The location is the address of `target`, until [`Self::locate`] has found a mark.
+    pub(super) fn of(space: &Space, component: &Component, target: &AnyStore) -> Self {
         let (name, type_name) = stand_in::key(component);
-        Self { space: space.clone(), name, type_name, location: location.to_owned(), began_at: 0 }
+        let location = address_of(target).to_owned();
+        Self { space: space.clone(), name, type_name, location, is_marked: false, began_at: 0 }
+    }
+
+    pub(super) async fn locate(&mut self, target: &AnyStore) -> Result<(), ApplyError> {
+        if let Some(location) = CopyMark::new(target, &self.name).location().await? {
+            self.location = location;
+            self.is_marked = true;
+        }
+        Ok(())
+    }
+
+    /// Gives `target` its mark, if it has none.
+    pub async fn mark(&mut self, target: &AnyStore) -> Result<(), ApplyError> {
+        if self.is_marked {
+            return Ok(());
+        }
+        let world = self.space.world();
+        // The notes of a release that set no marks stay valid.
+        let location = if self.locations().await?.contains(&self.location) {
+            self.location.clone()
+        } else {
+            format!("{} (copy {:016x})", self.location, world.random())
+        };
+        let deadline = Deadline::after(&**world, MARK_TIMEOUT);
+        if CopyMark::new(target, &self.name).set(&location, deadline).await? {
+            self.location = location;
+            self.is_marked = true;
+        }
+        Ok(())
+    }
+
+    /// What identifies the database.
+    #[must_use]
+    pub fn location(&self) -> &str {
+        &self.location
     }
 
     /// Notes that a copy begins. From now on, a move needs a complete one.
@@ -151,7 +199,7 @@ impl Manifest {
         let put = |(row, expires_at): &(Row, Option<Wall>)| {
             let stored_key = row.stored_key(&self.name);
             // A note that expires with its row is not taken for a deletion.
-            let note = Note { stored_key, copied_as_of, is_tombstone: false };
+            let note = Note { stored_key, copied_as_of, ..Note::default() };
             self.put(digest([&*note.stored_key]), &note, *expires_at)
         };
         self.write(rows.iter().map(put).collect()).await
@@ -161,13 +209,26 @@ impl Manifest {
     pub async fn note_deleted(&self, rows: &[Row]) -> Result<(), StoreFault> {
         let put = |row: &Row| {
             let stored_key = row.stored_key(&self.name);
-            let note = Note { stored_key, copied_as_of: 0, is_tombstone: true };
+            let note = Note { stored_key, is_tombstone: true, ..Note::default() };
             self.put(digest([&*note.stored_key]), &note, None)
         };
         self.write(rows.iter().map(put).collect()).await
     }
 
-    /// The notes of all locations, for [`Self::next_deleted`].
+    /// Notes that the actors whose keys begin with `in_source` have been copied to keys that begin with `in_target`.
+    pub async fn note_actors(&self, in_source: &str, in_target: &str) -> Result<(), StoreFault> {
+        let note = Note { actor_prefix: in_target.to_owned(), ..Note::default() };
+        self.write(vec![self.put(digest_of_actors(in_source), &note, None)]).await
+    }
+
+    /// The `in_target` of the last [`Self::note_actors`] for `in_source`.
+    pub(super) async fn actor_prefix(&self, in_source: &str) -> Result<Option<String>, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let found = snapshot.get(&self.key(&self.location, digest_of_actors(in_source))).await?;
+        Ok(found.map(|it| NOTES.decode(it.bytes)).transpose()?.map(|note| note.actor_prefix))
+    }
+
+    /// The notes of all locations, as a cursor for [`Self::next_deleted`].
     #[must_use]
     pub fn notes(&self) -> Option<KeyRange> {
         Some(self.range())
@@ -191,7 +252,8 @@ impl Manifest {
         counts: impl Fn(&str) -> bool,
     ) -> Result<Option<RowChange>, StoreFault> {
         let counted = |mut changes: Vec<RowChange>| {
-            changes.retain(|change| counts(change.row.key()));
+            // A mark is about the store that has it.
+            changes.retain(|it| counts(it.row.key()) && !EncryptionMark::owns(it.row.key()));
             changes
         };
         // Deletions come first, because their remedy also copies the writes.
@@ -222,8 +284,7 @@ impl Manifest {
         let mut revisions = Vec::new();
         for entry in page.entries {
             let note = NOTES.decode(entry.value.bytes)?;
-            let is_beginning = note.stored_key.is_empty();
-            if !is_beginning && !note.is_tombstone {
+            if !note.stored_key.is_empty() && !note.is_tombstone {
                 keys.push(note.stored_key);
                 revisions.push(entry.value.revision);
             }
@@ -306,6 +367,10 @@ impl Manifest {
     fn range(&self) -> KeyRange {
         NOTES.range(&(self.name.clone(), self.type_name.clone()))
     }
+}
+
+fn digest_of_actors(prefix: &str) -> Bytes {
+    digest([b"actors".as_slice(), prefix.as_bytes()])
 }
 
 /// Reads the first page of `rest`, and leaves what follows it.

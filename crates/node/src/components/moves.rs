@@ -63,6 +63,8 @@ pub(super) enum Successor {
         store: AnyStore,
         /// The app's keys in the embedded store.
         keys: AppKeys,
+        /// How the keys of its actors begin in `store`, if that is known yet.
+        actor_prefix: Option<String>,
     },
     Broker {
         /// Whether it takes over the app's delayed events.

@@ -25,8 +25,11 @@ use outrigger_resources::{
     Component,
     type_catalog::{self, Block, HostPort},
 };
-use outrigger_server::factory::{Assembly, Backend, unusable};
-use outrigger_state::{AppKeys, GetError, KEY_SEPARATOR, Store, api::StateComponent};
+use outrigger_server::{
+    factory::{Assembly, Backend, unusable},
+    scoping::Scoping,
+};
+use outrigger_state::{AppKeys, ApplyError, GetError, KEY_SEPARATOR, Store, api::StateComponent};
 use std::{fmt::Display, time::Duration};
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,6 +42,8 @@ pub(super) enum DataError {
     State(#[from] GetError),
     #[error(transparent)]
     Store(#[from] StoreFault),
+    #[error("its external system cannot be read: {0}")]
+    External(Box<ApplyError>),
 }
 
 pub(super) type RecordError = TransactError<DataError>;
@@ -116,7 +121,10 @@ impl Builder<'_> {
                 // As in the embedded store. That of `state` may lack the namespace.
                 actor_prefix: self.assembly.storage_name() + KEY_SEPARATOR,
             };
-            return Successor::Store { store: state.store.clone(), keys };
+            let is_decided = Scoping::applies_to(built, name).is_ok();
+            let actor_prefix =
+                is_decided.then(|| state.scope_prefix(built, AppName::new(namespace, app_id)));
+            return Successor::Store { store: state.store.clone(), keys, actor_prefix };
         }
         let apps = self.node.engines.served_externally().endings(&stand_in_line(component, ""));
         Successor::Broker {

@@ -288,16 +288,17 @@ async fn an_event_is_adopted_by_its_publisher_and_without_one_by_its_source() {
     let setup = Setup::new();
     let due = setup.world.wall().plus(LONG);
     let other_apps = BTreeSet::from(["cars".to_owned()]);
-    let own = DelayedEvents { own: Some("t".to_owned()), unadoptable: None };
-    let stranded = DelayedEvents { own: None, unadoptable: Some(("t".to_owned(), due)) };
-    let of_another = DelayedEvents::default();
+    let none = DelayedEvents::default();
+    let own = DelayedEvents { own: Some("t".to_owned()), ..none.clone() };
+    let stranded = DelayedEvents { unadoptable: Some(("t".to_owned(), due)), ..none.clone() };
+    let of_another = DelayedEvents { other_publishers: ["shop".to_owned()].into(), ..none.clone() };
     for (publisher, source, blob, expected) in [
         ("eu/shop", "cars", None, &own),
         ("shop", "shop", None, &of_another),
         ("eu/shop", "shop", Some(Blob::default()), &stranded),
         // As earlier releases have stored them.
         ("", "shop", None, &own),
-        ("", "cars", None, &of_another),
+        ("", "cars", None, &none),
         ("", "checkout", None, &stranded),
     ] {
         let data = format!(r#"{{"specversion":"1.0","id":"1","type":"t","source":"{source}"}}"#);

@@ -47,6 +47,7 @@ async fn copied() -> Manifest {
         name: "store".to_owned(),
         type_name: "state.mongodb".to_owned(),
         location: "db".to_owned(),
+        is_marked: false,
         began_at: 0,
     };
     save(&manifest, &rows).await;

@@ -140,11 +140,8 @@ pub(super) fn decrypt(
     key: &str,
     item: Item,
 ) -> Result<Item, Failure> {
-    store.encryption.decrypt(item).map_err(|error| {
-        failed(name, "read", &format!("the value of {key:?}: {error}")).help(
-            "give the component that key as secondaryEncryptionKey, and run the command again",
-        )
-    })
+    let decrypted = store.encryption.decrypt(item);
+    decrypted.map_err(|error| failed(name, "read", &format!("the value of {key:?}: {error}")))
 }
 
 pub(super) fn failed(store: &str, what: &str, why: &dyn std::fmt::Display) -> Failure {

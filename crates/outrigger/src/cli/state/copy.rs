@@ -9,8 +9,10 @@
 //! | `passes.rs` | the passes over both stores, and what becomes of each kind of key |
 //! | `entries.rs` | copying and deleting values and counters |
 //! | `journal.rs` | what earlier runs have written, to tell that from the writes of apps |
+//! | `actors.rs` | what keeps the actors of two namespaces apart |
 //! | `encryption.rs` | what keeps apps with different encryption keys apart |
 
+mod actors;
 mod encryption;
 mod entries;
 mod journal;
@@ -29,7 +31,7 @@ use outrigger_node::{
     settings::flags::Flags,
     state_stores::{Manifest, ONLY_APP_ADVICE, OpenStateStore},
 };
-use outrigger_state::{AnyStore, AppKeys, KEY_SEPARATOR, is_flushed_within};
+use outrigger_state::{AnyStore, AppKeys, is_flushed_within};
 use serde::Serialize;
 use serde_json::json;
 use std::{collections::BTreeSet, process::ExitCode, sync::Arc, time::Duration};
@@ -113,8 +115,6 @@ struct Copy<'a> {
     app_prefix: &'a str,
     /// The key prefixes of other apps whose values may be written.
     guarded_prefixes: Mutex<BTreeSet<String>>,
-    /// With `--only-app`: whether a run for another app has encrypted this app's values, and the app has written none since.
-    has_provisional_mark: bool,
     counts: Counts,
     reported_at: Mono,
     /// The key prefixes of what was copied, as the target has them. The keys of other apps there are not touched.
@@ -154,13 +154,14 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         if !args.dry_run
             && let Some(manifest) = &mut manifest
         {
+            manifest.mark(&target.store).await.map_err(|error| failed(to, "written", &error))?;
             manifest.begin().await.map_err(|error| failed(MANIFEST, "written", &error))?;
         }
         // Keys keep their prefix, and `embedded:NAME` has no `keyPrefix` of its own.
         let app_prefix = if from.starts_with(EMBEDDED) { &target.prefix } else { &source.prefix };
+        let location = manifest.as_ref().map(Manifest::location);
         let mut copy = Copy {
-            journal: Journal::open(node, &args, &source, &target, app_prefix).await?,
-            has_provisional_mark: false,
+            journal: Journal::open(node, &args, &source, &target, location, app_prefix).await?,
             app_prefix,
             guarded_prefixes: Mutex::default(),
             manifest: manifest.as_ref(),
@@ -177,7 +178,6 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             left_out: BTreeSet::new(),
             has_actors: false,
         };
-        copy.find_provisional_mark().await?;
         Box::pin(copy.pass_over_source()).await?;
         copy.record_encryption().await?;
         copy.refuse_newer()?;
@@ -185,8 +185,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             copy.journal.mark_complete().await?;
         }
         Box::pin(copy.pass_over_target()).await?;
-        copy.settle_provisional_mark().await?;
-        copy.note_actors(&app.id);
+        copy.finish_actors(&app.id).await?;
         copy.refuse_partial().await?;
         Ok((copy.counts, Vec::from_iter(copy.left_out)))
     });
@@ -299,25 +298,5 @@ impl Copy<'_> {
         Err(Failure::new("OUTR-0030", Exit::Failed, what).help(
             "unless apps have made these changes after their switch, replace them with --overwrite",
         ))
-    }
-
-    /// Tells what could keep the actors of the app `id` from their copied state.
-    fn note_actors(&self, id: &str) {
-        let (to, own) = (&self.args.to, self.target.actor_prefix.trim_end_matches(KEY_SEPARATOR));
-        if !self.has_actors {
-            return;
-        }
-        output::note(&format!(
-            "Active actors keep their old state, so restart the instances of {id} that use {to} already."
-        ));
-        if matches!(self.target.store, AnyStore::Embedded(_)) {
-            output::note(&format!(
-                "The state of actors is copied for the app {own}. NAMESPACE names its namespace."
-            ));
-        } else if self.left_out.iter().any(|app| app.rsplit('/').next() == Some(id)) {
-            output::note(&format!(
-                "{id} has actors in several namespaces, which {to} does NOT keep apart. Copy each to a store of its own."
-            ));
-        }
     }
 }

@@ -59,6 +59,11 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             return Err(Failure::new("OUTR-0001", Exit::Usage, what)
                 .help("keep the old key; or stop the app, and move to another table with outrigger state copy"));
         }
+        if !store.store.can_list() {
+            let what = format!("{name} cannot list its keys, so its values cannot be found");
+            return Err(Failure::new("OUTR-0030", Exit::Failed, what)
+                .help("keep the old key as secondaryEncryptionKey, until the app has saved each value again"));
+        }
         // First, since such a write may reach the store behind the pages that are read.
         if let Some(space) = node.space_of_caches(app)? {
             let found = has_pending_write(&space, &store.prefix, |it| is_outdated(&store, it));
@@ -239,8 +244,9 @@ async fn page(
         let mut skipped = 0;
         for Listed { key, item } in &page.entries {
             if !store.encryption.is_current(item) {
-                let plain =
-                    Listed { key: key.clone(), item: decrypt(store, name, key, item.clone())? };
+                let decrypted = decrypt(store, name, key, item.clone());
+                let decrypted = decrypted.map_err(|failure| failure.help("give the component that key as secondaryEncryptionKey, and run the command again"))?;
+                let plain = Listed { key: key.clone(), item: decrypted };
                 let is_plain = plain.item.data == item.data;
                 let is_of_actor = store.actor_key(key).is_some();
                 if is_plain && is_of_actor && has_foreign_actors {
@@ -281,6 +287,7 @@ fn is_encryptable(key: StoredKey<'_>) -> bool {
         StoredKey::ActorFence { .. }
         | StoredKey::Outbox { .. }
         | StoredKey::EncryptionMark { .. }
+        | StoredKey::CopyMark { .. }
         | StoredKey::ShardGuard { .. }
         | StoredKey::ShardProgress { .. }
         | StoredKey::ShardMarker { .. } => false,

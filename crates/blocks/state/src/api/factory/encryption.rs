@@ -160,5 +160,5 @@ fn keys_missing(component: &Component) -> Failure {
             "to switch encryption off, give the key as secondaryEncryptionKey, run `outrigger state reencrypt {name}`, and then remove the key"
         ))
         .help(format!("if the key is lost, or the encrypted values belong to a component that you have removed, set {ALLOW_UNENCRYPTED} to true"))
-        .help("if `outrigger state copy` for another app has encrypted them, repeat the copy for this app with --only-app, and set that entry only while the copy runs")
+        .help("if `outrigger state copy` for another app has encrypted this app's values, give that app's key as secondaryEncryptionKey")
 }

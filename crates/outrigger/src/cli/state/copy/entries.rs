@@ -1,7 +1,7 @@
 //! Copies and deletes values and counters, unless apps have changed them in the target.
 
 use super::{
-    super::bulk::{ATTEMPTS_MAX, WRITE_TIMEOUT, decrypt, failed, rewrite, write},
+    super::bulk::{ATTEMPTS_MAX, WRITE_TIMEOUT, failed, rewrite, write},
     Copy, EMBEDDED,
     journal::Note,
 };
@@ -12,7 +12,8 @@ use outrigger_kernel::{Deadline, Wall, World};
 use outrigger_node::state_stores::OpenStateStore;
 use outrigger_resources::json::Json;
 use outrigger_state::{
-    Change, Concurrency, Delete, GetError, Item, KEY_SEPARATOR, Listed, StoredKey, Tally,
+    Change, Concurrency, Delete, Encryption, GetError, Item, KEY_SEPARATOR, Listed, StoredKey,
+    Tally,
 };
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ const EXPIRY_TOLERANCE_MS: u64 = 20_000;
 
 /// What becomes of an entry of the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+pub(super) enum Fate {
     Same,
     Kept,
     /// The target does not have what was copied there: an app has written or deleted it.
@@ -75,9 +76,9 @@ impl Copy<'_> {
                 if fate == Fate::Written {
                     changes.extend(rewrite(entry, found.as_ref(), &*self.world));
                 }
+                self.guard_other_app(&entry.key, fate).await?;
                 fates.push(fate);
             }
-            self.guard_other_apps(&changes).await?;
             if !self.args.dry_run && !changes.is_empty() {
                 if !self.write(changes).await? {
                     continue;
@@ -86,7 +87,7 @@ impl Copy<'_> {
             }
             let mut notes = Vec::new();
             for ((entry, found), mut fate) in entries.iter().zip(found).zip(fates) {
-                let is_equal = found.as_ref().map(|it| self.has_value(entry, it));
+                let is_equal = found.as_ref().map(|it| self.has_value(entry, it)).transpose()?;
                 if fate == Fate::Written {
                     self.counts.bytes += entry.item.data.len() as u64;
                     // One with a lifetime may have expired since.
@@ -110,29 +111,19 @@ impl Copy<'_> {
 
     /// Whether `stored`, an item of the target, has the value and the lifetime of `entry`, and needs no encrypting.
     fn is_copied(&self, entry: &Listed, stored: &Item) -> Result<bool, Failure> {
-        let found = match decrypt(self.target, &self.args.to, &entry.key, stored.clone()) {
-            Ok(found) => found,
-            Err(_) if self.replaces_unreadable() => return Ok(false),
-            Err(failure) => return Err(self.with_advice(failure)),
-        };
-        let keys = &self.target.encryption;
-        // A run for all apps leaves what has the secondary key, since that may be the only key of another app.
-        let is_in_right_form = if self.args.only_app {
-            keys.is_current(stored)
-        } else {
-            keys.primary.is_none() || found != *stored
-        };
-        Ok(is_same(&entry.item, &found) && is_in_right_form)
+        let found = self.decrypt(self.target, &self.args.to, &entry.key, stored.clone())?;
+        let lacks_encryption = self.target.encryption.primary.is_some() && found == *stored;
+        Ok(is_same(&entry.item, &found) && !lacks_encryption)
     }
 
     /// Whether `stored` is what writing `entry` gives.
-    fn has_value(&self, entry: &Listed, stored: &Item) -> bool {
-        let Ok(found) = self.target.encryption.decrypt(stored.clone()) else { return false };
+    fn has_value(&self, entry: &Listed, stored: &Item) -> Result<bool, Failure> {
+        let found = self.decrypt(self.target, &self.args.to, &entry.key, stored.clone())?;
         let json = |data| serde_json::from_slice::<Value>(data).ok();
-        Json::is_same(&entry.item.data, &found.data)
+        Ok(Json::is_same(&entry.item.data, &found.data)
             || json(&entry.item.data)
                 .zip(json(&found.data))
-                .is_some_and(|(one, other)| is_respelt(&one, &other))
+                .is_some_and(|(one, other)| is_respelt(&one, &other)))
     }
 
     /// Returns `false` if an app has changed one of the entries meanwhile.
@@ -157,39 +148,29 @@ impl Copy<'_> {
     async fn copy_counter(&self, key: &str) -> Result<Fate, Failure> {
         let to = &self.args.to;
         let wanted = read_counter(self.source, &self.args.from, key).await;
-        let wanted = wanted.map_err(|failure| self.with_advice(failure))?;
+        let wanted = wanted.map_err(|failure| self.with_advice(failure, self.source, key))?;
         if wanted.ends_at().is_some() && !self.target.store.has_counter_lifetimes() {
             let why = format!("the counter {key:.200?} has a lifetime, which it would lose there");
             return Err(failed(to, "written", &why).help("wait until it has expired, or delete it"));
         }
         let name = [name_of_counter(key)];
-        if self.replaces_counter(key).await? {
-            if self.args.dry_run {
-                return Ok(Fate::Written);
-            }
-            self.delete_counter(key).await?;
-        }
-        if self.args.only_app && self.target.encryption.secondary.is_some() && !self.args.dry_run {
-            self.reencrypt_counter(key).await?;
-        }
         let noted = self.journal.read(&name).await?.pop().flatten();
         for _ in 0..ATTEMPTS_MAX {
             let found = read_counter(self.target, to, key).await;
-            let found = found.map_err(|failure| self.with_advice(failure))?;
-            let is_equal =
-                found.value == wanted.value && is_close(found.ends_at(), wanted.ends_at());
+            let found = found.map_err(|failure| self.with_advice(failure, self.target, key))?;
+            let is_equal = found.value == wanted.value
+                && is_close(found.ends_at(), wanted.ends_at())
+                && !self.lacks_encryption(key).await;
             let fate = if is_equal {
                 Fate::Same
             } else {
                 self.fate(note_of_counter(&found).as_ref(), noted.as_ref())
             };
-            if matches!(fate, Fate::Kept | Fate::Newer) {
+            self.guard_other_app(key, fate).await?;
+            if matches!(fate, Fate::Kept | Fate::Newer) || self.args.dry_run {
                 return Ok(fate);
             }
-            let changes =
-                if is_equal { Vec::new() } else { found.copy_from(&wanted, self.world.wall()) };
-            self.guard_other_apps(&changes).await?;
-            if self.args.dry_run || self.write(changes).await? {
+            if is_equal || self.write(found.copy_from(&wanted, self.world.wall())).await? {
                 return self
                     .journal
                     .write(vec![(&name[0], note_of_counter(&wanted))])
@@ -200,27 +181,15 @@ impl Copy<'_> {
         Err(too_busy(to))
     }
 
-    /// Whether the target has a counter that this app cannot decrypt, and may replace.
-    async fn replaces_counter(&self, key: &str) -> Result<bool, Failure> {
-        if !self.replaces_unreadable() {
-            return Ok(false);
+    /// Whether the target encrypts, and its counter can be read without a key.
+    async fn lacks_encryption(&self, counter: &str) -> bool {
+        let OpenStateStore { store, encryption, .. } = self.target;
+        if encryption.primary.is_none() || !encryption.is_external {
+            return false;
         }
-        let found = Tally::is_unreadable(&self.target.store, &self.target.encryption, key).await;
-        found.map_err(|error| failed(&self.args.to, "read", &error))
-    }
-
-    /// Writes the target's counter again with the value that it has, so that none of its stripes needs the secondary key.
-    async fn reencrypt_counter(&self, key: &str) -> Result<(), Failure> {
-        let to = &self.args.to;
-        for _ in 0..ATTEMPTS_MAX {
-            let found = read_counter(self.target, to, key).await?;
-            if found.value.is_none()
-                || self.write(found.clone().copy_from(&found, self.world.wall())).await?
-            {
-                return Ok(());
-            }
-        }
-        Err(too_busy(to))
+        let no_keys = Encryption { primary: None, secondary: None, is_external: true };
+        let found = Tally::read((store, &self.args.to), &no_keys, counter).await;
+        found.is_ok_and(|it| it.value.is_some())
     }
 
     /// Counts an entry that only the target has, and returns whether to delete it now.
@@ -261,26 +230,28 @@ impl Copy<'_> {
 
     /// Deletes those of the target's counters that the source has not had.
     pub(super) async fn delete_counters(&mut self, mut keys: Vec<String>) -> Result<(), Failure> {
+        let to = &self.args.to;
+        let store = &self.target.store;
         keys.retain(|key| self.counters_seen.insert(key.clone()));
         for key in keys {
-            let exists = self.replaces_counter(&key).await?
-                || read_counter(self.target, &self.args.to, &key).await?.value.is_some();
+            let exists = read_counter(self.target, to, &key).await?.value.is_some();
             if exists && self.count_missing(&key) {
-                self.delete_counter(&key).await?;
+                let (changes, also) =
+                    Tally::deletion((store, to.trim_start_matches(EMBEDDED)), &key)
+                        .map_err(|error| failed(to, "written", &error))?;
+                let deleted = store
+                    .apply_with(
+                        changes,
+                        Vec::new(),
+                        also,
+                        Deadline::after(&*self.world, WRITE_TIMEOUT),
+                    )
+                    .await;
+                deleted.map_err(|error| failed(to, "written", &error))?;
+                self.journal.write(vec![(&name_of_counter(&key), None)]).await?;
             }
         }
         Ok(())
-    }
-
-    async fn delete_counter(&self, key: &str) -> Result<(), Failure> {
-        let to = &self.args.to;
-        let store = &self.target.store;
-        let (changes, also) = Tally::deletion((store, to.trim_start_matches(EMBEDDED)), key)
-            .map_err(|error| failed(to, "written", &error))?;
-        let deadline = Deadline::after(&*self.world, WRITE_TIMEOUT);
-        let deleted = store.apply_with(changes, Vec::new(), also, deadline).await;
-        deleted.map_err(|error| failed(to, "written", &error))?;
-        self.journal.write(vec![(&name_of_counter(key), None)]).await
     }
 }
 

@@ -25,6 +25,8 @@ const COMPLETE: &str = "complete";
 const COMPLETE_FOR_APP: &str = "complete:";
 /// Followed by the hash of a key prefix: the last run for the app with that prefix had no encryption key for the target.
 const UNENCRYPTED: &str = "unencrypted:";
+/// Followed by the hash of a prefix of actors in the target. The value is their prefix in the source.
+const ACTORS: &str = "actors:";
 const NAME: &str = "the journal of the copy";
 
 /// What the target has under one key.
@@ -50,17 +52,20 @@ pub(super) struct Journal {
 }
 
 impl Journal {
+    /// `location` identifies the target, if more than its address is known.
     pub(super) async fn open(
         node: &Node,
         args: &CopyArgs,
         source: &OpenStateStore,
         target: &OpenStateStore,
+        location: Option<&str>,
         app_prefix: &str,
     ) -> Result<Self, Failure> {
         let [from, to] = [source, target].map(|it| match &it.store {
             AnyStore::External(store) => store.location().unwrap_or(store.key_prefix()),
             AnyStore::Embedded(_) => "embedded",
         });
+        let to = location.filter(|it| !it.is_empty()).unwrap_or(to);
         let store =
             node.notes_of_command(&format!("copy {}", name_of(&[&args.from, from, &args.to, to])));
         let store = store.inspect_err(|failure| {
@@ -121,6 +126,24 @@ impl Journal {
         Ok(self.get(&[name_of_unencrypted(prefix)]).await?.iter().any(Option::is_some))
     }
 
+    /// Notes that the actors with the prefix `in_target` are those with the prefix `in_source`.
+    pub(super) async fn note_origin_of_actors(
+        &self,
+        in_target: &str,
+        in_source: &str,
+    ) -> Result<(), Failure> {
+        let set = Set::new(name_of_actors(in_target), in_source.to_owned());
+        self.apply(vec![Change::Set(set.expiring(Ttl::After(KEPT_FOR)))]).await
+    }
+
+    pub(super) async fn origin_of_actors(
+        &self,
+        in_target: &str,
+    ) -> Result<Option<String>, Failure> {
+        let found = self.get(&[name_of_actors(in_target)]).await?.pop().flatten();
+        Ok(found.map(|it| String::from_utf8_lossy(&it).into_owned()))
+    }
+
     /// The hash that was noted for each of `keys`.
     pub(super) async fn read(&self, keys: &[String]) -> Result<Vec<Option<Bytes>>, Failure> {
         self.get(&Vec::from_iter(keys.iter().map(|key| name_of(&[key])))).await
@@ -159,6 +182,10 @@ impl Journal {
         let written = store.apply(changes, deadline).await;
         written.map(drop).map_err(|error| failed(NAME, "written", &error))
     }
+}
+
+fn name_of_actors(prefix: &str) -> String {
+    format!("{ACTORS}{}", name_of(&[prefix]))
 }
 
 fn name_of_unencrypted(prefix: &str) -> String {

@@ -1,7 +1,7 @@
 //! The two passes of a copy: over the source for what differs, and over the target for what the source no longer has.
 
 use super::{
-    super::bulk::{PROGRESS_EVERY, decrypt, failed},
+    super::bulk::{PROGRESS_EVERY, failed},
     Copy, Counts, EMBEDDED, MANIFEST,
     entries::{prefix_of, read},
 };
@@ -59,6 +59,7 @@ impl<'a> Treatment<'a> {
             StoredKey::Outbox { .. } => Self::Outbox,
             StoredKey::ActorFence { .. }
             | StoredKey::EncryptionMark { .. }
+            | StoredKey::CopyMark { .. }
             | StoredKey::ShardGuard { .. }
             | StoredKey::ShardProgress { .. }
             | StoredKey::ShardMarker { .. } => Self::Skipped,
@@ -163,9 +164,10 @@ impl<'a> Copy<'a> {
                 }
                 match treatment {
                     Treatment::Value(in_target) | Treatment::InboxId(in_target) => {
-                        self.has_actors |= source.actor_key(&key).is_some();
-                        let plain = decrypt(source, &args.from, &key, item);
-                        values.insert(in_target, plain.map_err(|it| self.with_advice(it))?);
+                        if source.actor_key(&key).is_some() {
+                            self.claim_actors().await?;
+                        }
+                        values.insert(in_target, self.decrypt(source, &args.from, &key, item)?);
                     }
                     Treatment::PartOf(counter) => counters.push(counter.to_owned()),
                     Treatment::LeftOut(app) => drop(self.left_out.insert(app.to_owned())),
