@@ -228,7 +228,7 @@ fn each_app_needs_a_new_copy_once_the_database_was_emptied() -> Result<()> {
     copy(&double, &moved, "")?;
     double.empty()?;
 
-    for (app, cause) in apps.into_iter().zip(["has been emptied", "cars||a"]) {
+    for (app, cause) in apps.into_iter().zip(["have been emptied", "cars||a"]) {
         ensure_refused(app_node(app, &double, &moved), cause)?;
         assert_eq!(copy_for(app, &double, &moved, "--only-app")?["written"], 1);
         assert!(has(&app_node(app, &double, &moved).ready()?, "a"));
@@ -254,6 +254,33 @@ fn a_copy_to_another_spelling_of_the_address_undoes_no_write_after_the_move() ->
     assert_eq!(node.send("DELETE", "/v1.0/state/store/gone", &[], b"")?.status, 204);
     assert!(copy(&double, &moved, "").unwrap_err().to_string().contains("were deleted since"));
     assert!(!has(&node, "gone"));
+    Ok(())
+}
+
+#[test]
+fn a_copy_after_the_move_neither_undoes_writes_nor_holds_up_another_app() -> Result<()> {
+    let mut double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let unmoved = store("store", &[("host", &host), ("keyPrefix", "both")]);
+    let moved = store("store", &[("host", &host), ("keyPrefix", "both"), ("embedded", "false")]);
+    for app in ["shop", "cars"] {
+        let mut node = app_node(app, &double, &unmoved).ready()?;
+        assert!(saves(&node, app));
+        node.stop()?;
+    }
+    copy(&double, &moved, "")?;
+    let mut shop = app_node("shop", &double, &moved).ready()?;
+    assert_eq!(shop.send("DELETE", "/v1.0/state/store/shop", &[], b"")?.status, 204);
+    shop.stop()?;
+    let refusal = copy_for("cars", &double, &moved, "").unwrap_err().to_string();
+    assert!(refusal.contains("were deleted since"), "{refusal}");
+    let mut cars = app_node("cars", &double, &moved).ready()?;
+    assert!(has(&cars, "cars") && !has(&cars, "shop"));
+    cars.stop()?;
+
+    double.empty()?;
+    assert!(copy(&double, &moved, "").unwrap_err().to_string().contains("has moved to store"));
+    assert_eq!(copy(&double, &moved, "--keep-existing")?["written"], 2);
     Ok(())
 }
 
@@ -311,6 +338,9 @@ fn apps_with_different_encryption_keys_move_one_by_one() -> Result<()> {
     let moved = |key: &str| document(key, &[("embedded", "false")]);
     let of_shop = moved(&apps[0].1);
     assert!(copy(&double, &of_shop, "").unwrap_err().to_string().contains("--only-app"));
+    let borrowed = document("", &[("secondaryEncryptionKey", &apps[1].1)]);
+    let refusal = copy_for("plain", &double, &borrowed, "").unwrap_err().to_string();
+    assert!(refusal.contains("this app has no primary key"), "{refusal}");
     for (app, key) in &apps {
         ensure_refused(app_node("shop", &double, &of_shop), "has not been copied")?;
         assert_eq!(copy_for(app, &double, &moved(key), "--only-app")?["written"], 2);

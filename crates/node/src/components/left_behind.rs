@@ -217,7 +217,7 @@ impl LeftBehind {
                 "the state of its actors was copied to keys that begin with {prefix:?}, which they no longer use"
             ),
             Self::CopiedElsewhere(location) => format!(
-                "its data was copied to {location}, and its database is another one or has been emptied since"
+                "its data was copied to {location}, and its database has no record of that: it may be another one, or have been emptied"
             ),
             Self::NeverCopied => "no copy of its data is known".to_owned(),
         }

@@ -75,6 +75,8 @@ pub struct Manifest {
     location: String,
     /// Whether `location` is from the mark of the database, and not its address.
     is_marked: bool,
+    /// Whether an app uses the external system already.
+    has_moved: bool,
     /// The revision at which the copy of this process began.
     began_at: u64,
 }
@@ -88,15 +90,7 @@ impl Node {
         name: &str,
         target: &AnyStore,
     ) -> Result<Option<Manifest>, Failure> {
-        let loaded = self.resources.read(&app.resources);
-        // The command ignores scopes, if the app has no component of that name.
-        let of_any_app = loaded.resources.iter().filter_map(|resource| match &resource.body {
-            Body::Component(it) => Some(&**it),
-            _ => None,
-        });
-        let component = (loaded.components(&app.id, &app.namespace).into_iter().chain(of_any_app))
-            .find(|it| it.head.name == name && is_state_store(it));
-        let Some(component) = component else { return Ok(None) };
+        let Some(component) = &self.state_component(app, name) else { return Ok(None) };
         let space = self.engines.space(Backend::Engine)?;
         let mut manifest = Manifest::of(&space, component, target);
         // After one app has recorded the move, another may still be refused for its copy.
@@ -106,7 +100,26 @@ impl Node {
             return Ok(None);
         }
         manifest.locate(target).await.map_err(|it| unusable(component, &it))?;
+        manifest.has_moved = !self.moved_apps(app, name).is_empty();
         Ok(Some(manifest))
+    }
+
+    /// The storage names of the apps that, by the data folder, have moved the state store `name` to its external system.
+    #[must_use]
+    pub fn moved_apps(&self, app: &AppSettings, name: &str) -> Vec<String> {
+        let Some(component) = self.state_component(app, name) else { return Vec::new() };
+        self.engines.served_externally().endings(&stand_in::moved_line(&component, ""))
+    }
+
+    fn state_component(&self, app: &AppSettings, name: &str) -> Option<Component> {
+        let loaded = self.resources.read(&app.resources);
+        // The command ignores scopes, if the app has no component of that name.
+        let of_any_app = loaded.resources.iter().filter_map(|resource| match &resource.body {
+            Body::Component(it) => Some(&**it),
+            _ => None,
+        });
+        let mut all = loaded.components(&app.id, &app.namespace).into_iter().chain(of_any_app);
+        all.find(|it| it.head.name == name && is_state_store(it)).cloned()
     }
 }
 
@@ -123,7 +136,15 @@ impl Manifest {
     pub(super) fn of(space: &Space, component: &Component, target: &AnyStore) -> Self {
         let (name, type_name) = stand_in::key(component);
         let location = address_of(target).to_owned();
-        Self { space: space.clone(), name, type_name, location, is_marked: false, began_at: 0 }
+        Self {
+            space: space.clone(),
+            name,
+            type_name,
+            location,
+            is_marked: false,
+            has_moved: false,
+            began_at: 0,
+        }
     }
 
     pub(super) async fn locate(&mut self, target: &AnyStore) -> Result<(), ApplyError> {
@@ -140,8 +161,8 @@ impl Manifest {
             return Ok(());
         }
         let world = self.space.world();
-        // The notes of a release that set no marks stay valid.
-        let location = if self.locations().await?.contains(&self.location) {
+        // After a move by a release that set no marks, its notes and its journal protect the writes of the apps.
+        let location = if self.has_moved && self.locations().await?.contains(&self.location) {
             self.location.clone()
         } else {
             format!("{} (copy {:016x})", self.location, world.random())
@@ -183,6 +204,10 @@ impl Manifest {
 
     /// Notes that `rows`, each with its expiry, may be in the external system from now on.
     pub async fn note_copying(&self, rows: &[(Row, Option<Wall>)]) -> Result<(), StoreFault> {
+        // The embedded rows no longer change, and what apps write to the external system does not outdate their copies.
+        if self.has_moved {
+            return Ok(());
+        }
         self.note(rows, 0).await
     }
 

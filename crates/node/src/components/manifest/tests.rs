@@ -48,6 +48,7 @@ async fn copied() -> Manifest {
         type_name: "state.mongodb".to_owned(),
         location: "db".to_owned(),
         is_marked: false,
+        has_moved: false,
         began_at: 0,
     };
     save(&manifest, &rows).await;

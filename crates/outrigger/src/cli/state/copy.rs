@@ -25,7 +25,7 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output::{self, OutputArgs},
 };
-use outrigger_kernel::{Mono, TokioWorld, World};
+use outrigger_kernel::{AppName, Mono, TokioWorld, World};
 use outrigger_keyspace::Space;
 use outrigger_node::{
     settings::flags::Flags,
@@ -146,6 +146,9 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             await_caches(&args, &space, &source.store).await?;
         }
         let is_for_move = from.strip_prefix(EMBEDDED) == Some(to) && !target.store.can_list();
+        let moved_apps = if is_for_move { node.moved_apps(app, to) } else { Vec::new() };
+        // Other apps may be writing to the target by now. Those that have yet to move are checked at their own start.
+        let args = CopyArgs { only_app: args.only_app || !moved_apps.is_empty(), ..args.clone() };
         let mut manifest = if is_for_move {
             Box::pin(node.manifest_for_move(app, to, &target.store)).await?
         } else {
@@ -178,6 +181,9 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             left_out: BTreeSet::new(),
             has_actors: false,
         };
+        if moved_apps.contains(&AppName::new(&app.namespace, &app.id).storage_name()) {
+            copy.refuse_without_journal(&app.id)?;
+        }
         Box::pin(copy.pass_over_source()).await?;
         copy.record_encryption().await?;
         copy.refuse_newer()?;
@@ -287,6 +293,18 @@ impl Copy<'_> {
     /// The keys of the named app in `store`, which is the source or the target.
     fn keys_of_app(&self, store: &OpenStateStore) -> AppKeys {
         AppKeys { prefix: self.app_prefix.to_owned(), actor_prefix: store.actor_prefix.clone() }
+    }
+
+    /// For the app `id`, which has moved to the target.
+    fn refuse_without_journal(&self, id: &str) -> Result<(), Failure> {
+        let CopyArgs { to, keep_existing, overwrite, .. } = self.args;
+        if self.journal.is_complete || *keep_existing || *overwrite {
+            return Ok(());
+        }
+        Err(Failure::new("OUTR-0030", Exit::Failed, format!("{id} has moved to {to} already"))
+            .why("no journal tells its new writes there from what was copied, so this could undo them")
+            .help("to add the keys that are missing, also those that the app has deleted since, use --keep-existing")
+            .help("to replace the app's new writes too, use --overwrite"))
     }
 
     fn refuse_newer(&self) -> Result<(), Failure> {

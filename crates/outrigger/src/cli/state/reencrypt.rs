@@ -62,7 +62,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
         if !store.store.can_list() {
             let what = format!("{name} cannot list its keys, so its values cannot be found");
             return Err(Failure::new("OUTR-0030", Exit::Failed, what)
-                .help("keep the old key as secondaryEncryptionKey, until the app has saved each value again"));
+                .help("keep the old key as secondaryEncryptionKey"));
         }
         // First, since such a write may reach the store behind the pages that are read.
         if let Some(space) = node.space_of_caches(app)? {

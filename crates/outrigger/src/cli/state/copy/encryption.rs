@@ -72,6 +72,22 @@ impl Copy<'_> {
         checked.map_err(not_written)
     }
 
+    /// Fails if `item` of the source is another app's, and this run would store it unencrypted only because it has that app's key as a
+    /// secondary one.
+    pub(super) fn refuse_to_expose(&self, key: &str, item: &Item) -> Result<(), Failure> {
+        let Self { source, target, .. } = *self;
+        let is_keyless = source.encryption.primary.is_none() && target.encryption.primary.is_none();
+        if is_keyless
+            && source.encryption.needs_secondary(&item.data)
+            && !self.keys_of_app(source).contains(key)
+        {
+            return Err(
+                self.differs(prefix_of(key), "are encrypted, and this app has no primary key")
+            );
+        }
+        Ok(())
+    }
+
     /// Decrypts the item at `key` of `store`, which is called `name`.
     pub(super) fn decrypt(
         &self,
@@ -91,7 +107,9 @@ impl Copy<'_> {
         key: &str,
     ) -> Failure {
         if self.keys_of_app(store).contains(key) {
-            failure.help("if a key is missing, such as that of a run for another app, give the component that key as secondaryEncryptionKey")
+            failure
+                .help("if a run for another app has encrypted this app's values, empty the target, and copy each app with --only-app")
+                .help("or give the component that key as secondaryEncryptionKey, and keep it there")
         } else {
             // With the key of that app as a secondary one, this run would store its values with the wrong key, or with none.
             failure.help(ONLY_APP_ADVICE)
