@@ -24,10 +24,6 @@ use outrigger_state::{
 
 pub use components::manifest::Manifest;
 
-/// What helps if one run of `state copy` cannot serve all apps.
-pub const ONLY_APP_ADVICE: &str =
-    "if the apps differ in their encryption keys, run the copy for each app, with --only-app";
-
 /// A state store that is open.
 pub struct OpenStateStore {
     /// The store.

@@ -274,6 +274,8 @@ fn a_copy_after_the_move_neither_undoes_writes_nor_holds_up_another_app() -> Res
     shop.stop()?;
     let refusal = copy_for("cars", &double, &moved, "").unwrap_err().to_string();
     assert!(refusal.contains("were deleted since"), "{refusal}");
+    let refusal = copy_to(&Double::new()?, "cars", &double, &moved, "").unwrap_err().to_string();
+    assert!(refusal.contains("shop has moved to store"), "{refusal}");
     let mut cars = app_node("cars", &double, &moved).ready()?;
     assert!(has(&cars, "cars") && !has(&cars, "shop"));
     cars.stop()?;
@@ -337,13 +339,13 @@ fn apps_with_different_encryption_keys_move_one_by_one() -> Result<()> {
     }
     let moved = |key: &str| document(key, &[("embedded", "false")]);
     let of_shop = moved(&apps[0].1);
-    assert!(copy(&double, &of_shop, "").unwrap_err().to_string().contains("--only-app"));
-    let borrowed = document("", &[("secondaryEncryptionKey", &apps[1].1)]);
-    let refusal = copy_for("plain", &double, &borrowed, "").unwrap_err().to_string();
-    assert!(refusal.contains("this app has no primary key"), "{refusal}");
+    let refusal = copy_for("plain", &double, &moved(""), "").unwrap_err().to_string();
+    assert!(refusal.contains("--only-app"), "{refusal}");
     for (app, key) in &apps {
         ensure_refused(app_node("shop", &double, &of_shop), "has not been copied")?;
-        assert_eq!(copy_for(app, &double, &moved(key), "--only-app")?["written"], 2);
+        // A run with a key takes only its own app in any case.
+        let flags = if key.is_empty() { "--only-app" } else { "" };
+        assert_eq!(copy_for(app, &double, &moved(key), flags)?["read"], 2);
     }
     for (app, key) in &apps {
         let node = app_node(app, &double, &moved(key)).ready()?;

@@ -9,11 +9,7 @@ use super::{
     stand_in::{DataError, RecordError, has_data},
 };
 use crate::{
-    Node,
-    check::Strictness,
-    leftovers::LEFT_BEHIND,
-    logging::NOTICE,
-    state_stores::{ONLY_APP_ADVICE, app_of_actor},
+    Node, check::Strictness, leftovers::LEFT_BEHIND, logging::NOTICE, state_stores::app_of_actor,
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_events::{DelayedEvents, find_unread_topic, find_waiting_group};
@@ -171,9 +167,11 @@ impl LeftBehind {
                 let command = format!("{}{prune} --only-app", copy_command(name, app));
                 failure.help(format!("for the app that has this key, run `{command}`")).help(SAME_FLAGS)
             }
-            Self::RenamedActors(_) | Self::CopiedElsewhere(_) | Self::NeverCopied => {
+            Self::CopiedElsewhere(_) => {
+                let failure = failure.help("check the address and the name of the database; only if they are right, copy again");
                 advise_copy(failure, leaving, None, stage)
             }
+            Self::RenamedActors(_) | Self::NeverCopied => advise_copy(failure, leaving, None, stage),
         };
         failure.help("or start with --allow-leftovers, to leave that behind")
     }
@@ -235,13 +233,10 @@ fn advise_copy(
     if change.is_some_and(|it| it.is_deletion) {
         command.push_str(" --prune");
     }
-    if stage == Stage::AfterMove {
-        command.push_str(" --only-app");
-    }
     let failure =
         failure.help(format!("run `{command}`, without --keep-existing")).help(SAME_FLAGS);
     match stage {
-        Stage::BeforeMove => failure.help(ONLY_APP_ADVICE),
+        Stage::BeforeMove => failure,
         Stage::AfterMove => failure.help(format!(
             "the move is recorded, so only the entry {EMBEDDED}: \"true\" lets an app use the embedded data"
         )),

@@ -28,10 +28,10 @@ use outrigger_command::{
 use outrigger_kernel::{AppName, Mono, TokioWorld, World};
 use outrigger_keyspace::Space;
 use outrigger_node::{
-    settings::flags::Flags,
-    state_stores::{Manifest, ONLY_APP_ADVICE, OpenStateStore},
+    settings::{app::AppSettings, flags::Flags},
+    state_stores::{Manifest, OpenStateStore},
 };
-use outrigger_state::{AnyStore, AppKeys, is_flushed_within};
+use outrigger_state::{AnyStore, AppKeys, KEY_SEPARATOR, is_flushed_within};
 use serde::Serialize;
 use serde_json::json;
 use std::{collections::BTreeSet, process::ExitCode, sync::Arc, time::Duration};
@@ -147,8 +147,10 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         }
         let is_for_move = from.strip_prefix(EMBEDDED) == Some(to) && !target.store.can_list();
         let moved_apps = if is_for_move { node.moved_apps(app, to) } else { Vec::new() };
-        // Other apps may be writing to the target by now. Those that have yet to move are checked at their own start.
-        let args = CopyArgs { only_app: args.only_app || !moved_apps.is_empty(), ..args.clone() };
+        let has_keys = target.encryption.primary.is_some() || target.encryption.secondary.is_some();
+        // The target of a move cannot be encrypted anew, and apps that have moved write to it. The start of each app checks its copy.
+        let only_app = args.only_app || (is_for_move && has_keys) || !moved_apps.is_empty();
+        let args = CopyArgs { only_app, ..args.clone() };
         let mut manifest = if is_for_move {
             Box::pin(node.manifest_for_move(app, to, &target.store)).await?
         } else {
@@ -181,9 +183,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             left_out: BTreeSet::new(),
             has_actors: false,
         };
-        if moved_apps.contains(&AppName::new(&app.namespace, &app.id).storage_name()) {
-            copy.refuse_without_journal(&app.id)?;
-        }
+        copy.refuse_without_journal(app, &moved_apps)?;
         Box::pin(copy.pass_over_source()).await?;
         copy.record_encryption().await?;
         copy.refuse_newer()?;
@@ -229,7 +229,7 @@ fn report(args: &CopyArgs, counts: &Counts, left_out: &[String]) {
         (counts.kept, "were left as the target has them"),
         (counts.deleted, &format!("{would}deleted")),
         (counts.extra, "are only in the target, and stay without --prune"),
-        (counts.skipped, "of other apps were left out"),
+        (counts.skipped, "of other apps were left out, and need a run for their app"),
     ] {
         if count > 0 {
             text.push_str(&format!("; {count} {what}"));
@@ -295,16 +295,26 @@ impl Copy<'_> {
         AppKeys { prefix: self.app_prefix.to_owned(), actor_prefix: store.actor_prefix.clone() }
     }
 
-    /// For the app `id`, which has moved to the target.
-    fn refuse_without_journal(&self, id: &str) -> Result<(), Failure> {
+    /// Fails if one of `moved_apps` may have written the keys of `app` in the target, and nothing tells which.
+    fn refuse_without_journal(
+        &self,
+        app: &AppSettings,
+        moved_apps: &[String],
+    ) -> Result<(), Failure> {
         let CopyArgs { to, keep_existing, overwrite, .. } = self.args;
+        let own = AppName::new(&app.namespace, &app.id).storage_name();
+        let may_share_keys = !self.app_prefix.trim_end_matches(KEY_SEPARATOR).ends_with(&app.id);
+        let Some(moved) = moved_apps.iter().find(|it| **it == own || may_share_keys) else {
+            return Ok(());
+        };
         if self.journal.is_complete || *keep_existing || *overwrite {
             return Ok(());
         }
-        Err(Failure::new("OUTR-0030", Exit::Failed, format!("{id} has moved to {to} already"))
-            .why("no journal tells its new writes there from what was copied, so this could undo them")
-            .help("to add the keys that are missing, also those that the app has deleted since, use --keep-existing")
-            .help("to replace the app's new writes too, use --overwrite"))
+        Err(Failure::new("OUTR-0030", Exit::Failed, format!("{moved} has moved to {to} already"))
+            .why("no journal tells its new writes from what was copied, so this could undo them")
+            .help("check that the address and the name of the database are spelled as for the earlier copy")
+            .help("to add the keys that are missing, also those that were deleted since, use --keep-existing")
+            .help("to replace the new writes too, use --overwrite"))
     }
 
     fn refuse_newer(&self) -> Result<(), Failure> {

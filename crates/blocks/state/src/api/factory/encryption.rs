@@ -159,6 +159,6 @@ fn keys_missing(component: &Component) -> Failure {
         .help(format!(
             "to switch encryption off, give the key as secondaryEncryptionKey, run `outrigger state reencrypt {name}`, and then remove the key"
         ))
-        .help("if `outrigger state copy` for another app has encrypted this app's values, empty the database and copy each app with --only-app, or give that app's key as secondaryEncryptionKey")
+        .help("if `outrigger state copy` for another app has encrypted this app's values, give that app's key as secondaryEncryptionKey")
         .help(format!("if the key is lost, or the encrypted values belong to a component that you have removed, set {ALLOW_UNENCRYPTED} to true"))
 }

@@ -6,7 +6,7 @@
 
 use super::{
     super::bulk::{WRITE_TIMEOUT, decrypt, failed, mark_of, update_mark},
-    Copy, EMBEDDED, ONLY_APP_ADVICE,
+    Copy, EMBEDDED,
     entries::{Fate, prefix_of},
 };
 use outrigger_command::{
@@ -17,6 +17,9 @@ use outrigger_kernel::Deadline;
 use outrigger_node::state_stores::OpenStateStore;
 use outrigger_state::{Item, StoredKey};
 use std::sync::Arc;
+
+const ONLY_APP_ADVICE: &str =
+    "if the apps differ in their encryption keys, run the copy for each app, with --only-app";
 
 impl Copy<'_> {
     /// Call this before the entry with this `key` meets its `fate` in the target.
@@ -72,22 +75,6 @@ impl Copy<'_> {
         checked.map_err(not_written)
     }
 
-    /// Fails if `item` of the source is another app's, and this run would store it unencrypted only because it has that app's key as a
-    /// secondary one.
-    pub(super) fn refuse_to_expose(&self, key: &str, item: &Item) -> Result<(), Failure> {
-        let Self { source, target, .. } = *self;
-        let is_keyless = source.encryption.primary.is_none() && target.encryption.primary.is_none();
-        if is_keyless
-            && source.encryption.needs_secondary(&item.data)
-            && !self.keys_of_app(source).contains(key)
-        {
-            return Err(
-                self.differs(prefix_of(key), "are encrypted, and this app has no primary key")
-            );
-        }
-        Ok(())
-    }
-
     /// Decrypts the item at `key` of `store`, which is called `name`.
     pub(super) fn decrypt(
         &self,
@@ -107,9 +94,7 @@ impl Copy<'_> {
         key: &str,
     ) -> Failure {
         if self.keys_of_app(store).contains(key) {
-            failure
-                .help("if a run for another app has encrypted this app's values, empty the target, and copy each app with --only-app")
-                .help("or give the component that key as secondaryEncryptionKey, and keep it there")
+            failure.help("if a key is missing, such as that of a run for another app, give the component that key as secondaryEncryptionKey")
         } else {
             // With the key of that app as a secondary one, this run would store its values with the wrong key, or with none.
             failure.help(ONLY_APP_ADVICE)

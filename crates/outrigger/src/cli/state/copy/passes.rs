@@ -152,12 +152,6 @@ impl<'a> Copy<'a> {
                 if !matches!(treatment, Treatment::LeftOut(_) | Treatment::OfOtherApp) {
                     rows.push((Row::Entry(key.clone()), item.expires_at));
                 }
-                if matches!(
-                    treatment,
-                    Treatment::Value(_) | Treatment::InboxId(_) | Treatment::PartOf(_)
-                ) {
-                    self.refuse_to_expose(&key, &item)?;
-                }
                 if let (Treatment::InboxId(id), AnyStore::External(store), false) =
                     (&treatment, &target.store, expects_ids)
                     && store.alone(id) == id
