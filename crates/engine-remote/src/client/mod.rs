@@ -177,11 +177,16 @@ impl Follower {
             return Err(why);
         }
         let mut engine = self.engine();
-        let found = engine.wait_for(|engine| engine.route().is_some());
-        if !until.expired(self.world.mono())
-            && let Ok(Ok(engine)) = within(&*self.world, until, found).await
-            && let Some(route) = engine.route()
-        {
+        let mut found = None;
+        if !until.expired(self.world.mono()) {
+            // The route is taken in the same look that finds it: its connection may end before a second one.
+            let has_route = engine.wait_for(|engine| {
+                found = engine.route();
+                found.is_some()
+            });
+            drop(within(&*self.world, until, has_route).await);
+        }
+        if let Some(route) = found {
             return route;
         }
         Err(match &*self.engine.borrow() {
