@@ -287,6 +287,23 @@ fn a_copy_after_the_move_neither_undoes_writes_nor_holds_up_another_app() -> Res
 }
 
 #[test]
+fn an_app_that_has_moved_is_protected_from_a_copy_for_its_twin_in_another_namespace() -> Result<()>
+{
+    let double = Double::new()?;
+    let host = format!("127.0.0.1:{}", ports::free());
+    let moved = store("store", &[("host", &host), ("embedded", "false")]);
+    let start = |document: &str| app_node("shop", &double, document).environment("NAMESPACE", "eu");
+    assert!(saves(&start(&store("store", &[("host", &host)])).ready()?, "a"));
+    copy(&double, &moved, "--namespace eu")?;
+    start(&moved).ready()?;
+    // To a database without the mark, so that there is no journal.
+    let copied = copy_to(&Double::new()?, "shop", &double, &moved, "--namespace us");
+    let refusal = copied.unwrap_err().to_string();
+    assert!(refusal.contains("eu/shop has moved to store"), "{refusal}");
+    Ok(())
+}
+
+#[test]
 fn the_actors_of_two_namespaces_move_only_to_keys_of_their_own() -> Result<()> {
     let double = Double::new()?;
     let app = app_with_cars()?;

@@ -31,7 +31,7 @@ use outrigger_node::{
     settings::{app::AppSettings, flags::Flags},
     state_stores::{Manifest, OpenStateStore},
 };
-use outrigger_state::{AnyStore, AppKeys, KEY_SEPARATOR, is_flushed_within};
+use outrigger_state::{AnyStore, AppKeys, KeyPrefix, is_flushed_within};
 use serde::Serialize;
 use serde_json::json;
 use std::{collections::BTreeSet, process::ExitCode, sync::Arc, time::Duration};
@@ -302,9 +302,7 @@ impl Copy<'_> {
         moved_apps: &[String],
     ) -> Result<(), Failure> {
         let CopyArgs { to, keep_existing, overwrite, .. } = self.args;
-        let own = AppName::new(&app.namespace, &app.id).storage_name();
-        let may_share_keys = !self.app_prefix.trim_end_matches(KEY_SEPARATOR).ends_with(&app.id);
-        let Some(moved) = moved_apps.iter().find(|it| **it == own || may_share_keys) else {
+        let Some(moved) = moved_apps.iter().find(|it| self.may_share_keys(app, it)) else {
             return Ok(());
         };
         if self.journal.is_complete || *keep_existing || *overwrite {
@@ -315,6 +313,21 @@ impl Copy<'_> {
             .help("check that the address and the name of the database are spelled as for the earlier copy")
             .help("to add the keys that are missing, also those that were deleted since, use --keep-existing")
             .help("to replace the new writes too, use --overwrite"))
+    }
+
+    /// Whether the app with the storage name `other` may have the key prefix of `app`.
+    fn may_share_keys(&self, app: &AppSettings, other: &str) -> bool {
+        if other == AppName::new(&app.namespace, &app.id).storage_name() {
+            return true;
+        }
+        let other = AppName::from_storage_name(other);
+        let gives_prefix = |kind: &KeyPrefix, app: AppName<'_>| {
+            kind.start(app.id(), app.namespace(), &self.args.to) == self.app_prefix
+        };
+        // Only these prefixes depend on the app.
+        let kinds = [KeyPrefix::AppId, KeyPrefix::Namespace];
+        let kind = kinds.iter().find(|it| gives_prefix(it, AppName::new(&app.namespace, &app.id)));
+        kind.is_none_or(|it| gives_prefix(it, other))
     }
 
     fn refuse_newer(&self) -> Result<(), Failure> {
