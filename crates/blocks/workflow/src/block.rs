@@ -52,7 +52,10 @@ impl Block for WorkflowBlock {
             // Other blocks have added their extensions by now.
             prepare_engines(host);
             use_settings(workflows, host.configuration.load().workflow.clone());
-            workflows.set_access_policies(&host.components.load_full().workflow_access).await;
+            let components = host.components.load_full();
+            let documents = components.workflows.iter();
+            workflows.set_options(documents.map(|it| (it.head.name.clone(), it.options())));
+            workflows.set_access_policies(&components.workflow_access).await;
         })
     }
 

@@ -9,6 +9,7 @@ use crate::{
     extension::Extended,
     limits::{Limits, PermitSession},
     namespace,
+    options::OptionsByName,
     ownership::{self, Ownership},
     runner::{Runner, Signal},
     tables::{Instance, slot_of},
@@ -71,6 +72,7 @@ pub(crate) struct Hub {
     pub(crate) observer: OnceLock<Box<dyn Observer>>,
     pub(crate) extended: Extended,
     pub(crate) destinations: Mutex<BTreeMap<String, Destination>>,
+    pub(crate) options: Mutex<OptionsByName>,
 }
 
 /// Receives the outcomes of workflows and activities, for metrics and traces.
@@ -161,6 +163,7 @@ impl Workflows {
             observer: OnceLock::new(),
             extended: Extended::default(),
             destinations: Mutex::default(),
+            options: Mutex::default(),
             space,
         }))
     }

@@ -15,6 +15,7 @@
 //! | file | what |
 //! |---|---|
 //! | `access.rs` | what other apps may do |
+//! | `options.rs` | the settings of `Workflow` and `Saga` documents |
 //! | `tables/` | the stored tables and records |
 //! | `turn/` | the result of a turn: pure |
 //! | `runner/` | the task that drives one instance |
@@ -57,6 +58,7 @@ mod metrics;
 mod namespace;
 mod offers;
 mod operations;
+mod options;
 mod ownership;
 mod purge;
 mod read;

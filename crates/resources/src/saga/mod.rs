@@ -3,6 +3,7 @@
 //! A [`Definition`] is stored in its JSON form for as long as instances may need it, so its fields keep their names.
 
 mod link;
+mod options;
 mod read;
 mod steps;
 mod template;
@@ -10,6 +11,7 @@ mod template;
 mod tests;
 
 pub(crate) use link::link;
+pub use options::{Flow, Options, Overlap, Rate, SchedulePolicy};
 pub use template::{Expression, Template};
 
 use crate::{issue::Origin, value::Head};

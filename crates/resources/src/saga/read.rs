@@ -67,13 +67,18 @@ impl WorkflowResource {
         };
         let mut reader = Reader { report, names: Vec::new(), visible: Vec::new(), undone: None };
         let saga = is_saga.then(|| reader.definition(&mut spec));
+        let mut options = reader.options(&mut spec, is_saga);
         let mut triggers = Vec::new();
         for mut fields in spec.objects(reader.report, "triggers").unwrap_or_default() {
             if !fields.has("schedule") && fields.switch(reader.report, "history") == Some(true) {
                 head.annotations.insert(history_note(triggers.len()), String::new());
             }
-            triggers.push(reader.trigger(fields, &triggers));
+            let policy = fields.has("schedule").then(|| reader.schedule_policy(&mut fields));
+            let (name, trigger) = reader.trigger(fields, &triggers);
+            options.schedules.extend(policy.map(|policy| (name.clone(), policy)));
+            triggers.push((name, trigger));
         }
+        options.note_in(&mut head);
         if !triggers.is_empty() && head.scopes.is_empty() {
             let message = "without scopes, each app would start an instance for each event or time";
             let issue = Issue::error(

@@ -118,6 +118,7 @@ fn the_schema_has_the_fields_that_are_read() {
     }
     let spec = "
   deadline: 1h
+  flow: {rate: {limit: 1}}
   announce: {pubsub: p, topic: t}
   triggers: [{schedule: '@daily'}, {pubsub: p, topic: t}]
   steps:
@@ -128,12 +129,47 @@ fn the_schema_has_the_fields_that_are_read() {
     - {name: f, saga: other}
 scopes: [shop]";
     assert_eq!(parse(Path::new("saga.yaml"), document("s", spec).as_bytes()).1, []);
+    let in_code = document("w", "  onError: pause").replace("Saga", "Workflow");
+    assert_eq!(parse(Path::new("workflow.yaml"), in_code.as_bytes()).1, []);
     let asked = ASKED.take().into_iter().filter(|(path, _)| path.starts_with("spec"));
     let schema: Value =
         serde_json::from_str(include_str!("../../../../docs/reference/saga.schema.json")).unwrap();
     let mut listed = BTreeSet::new();
     [&schema["properties"]["spec"], &schema["$defs"]].iter().for_each(|it| names(it, &mut listed));
     assert_eq!(listed, asked.map(|(_, name)| name.to_owned()).collect());
+}
+
+#[test]
+fn options_are_read_and_misspelt_ones_refused() {
+    let parsed = |spec: &str| {
+        let text = document("w", &format!("  {spec}\nscopes: [shop]")).replace("Saga", "Workflow");
+        parse(Path::new("workflow.yaml"), text.as_bytes())
+    };
+    let (resources, issues) = parsed(
+        "onError: pause
+  reuseIds: false
+  tags: {customer: '${input.customer}'}
+  flow: {key: '${input.tenant}', concurrency: 2, rate: {limit: 5, period: 1m}}
+  triggers: [{schedule: '@daily', name: night, overlap: skip, catchUp: 1h}]",
+    );
+    assert_eq!(issues, []);
+    let Body::Workflow(workflow) = &resources[0].body else { panic!("{resources:?}") };
+    let options = workflow.options();
+    assert!(options.pauses_on_error && options.refuses_reuse);
+    let scope = Json::from(serde_json::json!({"input": {"customer": "c7"}}));
+    assert_eq!(options.tags["customer"].text(&scope).unwrap(), "c7");
+    let flow = options.flow.unwrap();
+    assert_eq!((flow.concurrency, flow.rate.unwrap().period.as_secs()), (Some(2), 60));
+    assert_eq!(options.schedules["night"].overlap, super::Overlap::Skip);
+    for wrong in [
+        "onError: puase",
+        "flow: {concurrency: 0}",
+        "flow: {rate: {period: 1m}}",
+        "tags: {customer: '${event.customer}'}",
+        "triggers: [{schedule: '@daily', overlap: skp}]",
+    ] {
+        assert!(parsed(wrong).1.iter().any(|it| it.severity == Severity::Error), "{wrong}");
+    }
 }
 
 #[test]

@@ -115,6 +115,7 @@ impl Workflows {
             new.access.needs_grant = hub.access.needs_grant;
             new.extended.extension = Some(extension);
             locked(&new.destinations).clone_from(&locked(&hub.destinations));
+            locked(&new.options).clone_from(&locked(&hub.options));
         }
         engine
     }
