@@ -1,12 +1,33 @@
-//! Released names that speak of one [`Extension`].
+//! Released names that speak of one [`Extension`], or of the first filters of a list.
 
-use crate::{Extension, Instance, WorkflowError, Workflows};
+use crate::{
+    Extension, Instance, WorkflowError, Workflows,
+    api::{parameters::SearchQuery, search},
+};
 use outrigger_keyspace::{Space, StoreFault};
-use outrigger_server::recovery::Unfinished;
+use outrigger_server::{
+    http::{Operation, route::Route},
+    recovery::Unfinished,
+};
 use std::collections::BTreeMap;
 use tokio_util::sync::CancellationToken;
 
 const SAGAS: Extension = Extension::new("sagas", "saga", WorkflowError::NotForSagas);
+
+/// The route [`search::ListWorkflows`], for clients that send a [`SearchQuery`].
+#[derive(Debug)]
+pub struct ListWorkflows;
+
+impl Operation for ListWorkflows {
+    const ROUTE: Route = search::ListWorkflows::ROUTE;
+    const DESCRIPTION: &'static str = search::ListWorkflows::DESCRIPTION;
+    const HEADERS: &'static [&'static str] = &[];
+    const MEDIA_TYPE: &'static str = "";
+    type Path<T: Default> = [T; 0];
+    type Query = SearchQuery;
+    type Json<'a> = <search::ListWorkflows as Operation>::Json<'a>;
+    type Answer = <search::ListWorkflows as Operation>::Answer;
+}
 
 impl Workflows {
     /// The engine of the app's sagas.

@@ -24,6 +24,7 @@
 //! | `workers.rs`, `activity.rs` | the connected workers, and their work in flight |
 //! | `refusal.rs`, `replay_check.rs` | whether a worker has the right code for an instance: pure |
 //! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
+//! | `search/` | filters, the search index, causes of failures, derived tags |
 //! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
 //! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
 //! | `extension/`, `announcements.rs` | kinds of workflows whose worker is another block; events for the start and end of instances |
@@ -68,6 +69,7 @@ mod rerun;
 pub mod restored;
 mod row_owners;
 mod runner;
+mod search;
 mod stuck;
 mod tables;
 #[cfg(test)]
@@ -92,6 +94,7 @@ pub use operations::Start;
 pub use purge::Purge;
 pub use read::{Found, Until};
 pub use rerun::Rerun;
+pub use search::{Count, Filter, Matches, Summary};
 pub use stuck::{Obstacle, Stuck};
 pub use tables::{Claim, Instance, Offer, PendingTimer, Replacement};
 pub use time::{micros, timestamp};

@@ -6,14 +6,14 @@ use crate::{
     hub::{Hub, Workflows},
     purge::commit,
     tables::{
-        ALL_BY_STATUS, ALL_BY_TIME, BY_STATUS, BY_TIME, INSTANCES, Instance, Keys, Mark, listed,
-        put,
+        ALL_BY_STATUS, ALL_BY_TIME, BY_STATUS, BY_TIME, INSTANCES, Instance, Keys, Mark,
+        SEARCH_INDEX, listed, put,
     },
 };
 use outrigger_keyspace::{KeyRange, Level, Snapshot, StoreFault, Tx};
 use outrigger_proto::workflows::OrchestrationStatus;
-use outrigger_work::{Limit, Scan, until_done};
-use std::{collections::BTreeSet, sync::Arc};
+use outrigger_work::{Limit, Scan};
+use std::collections::BTreeSet;
 
 /// The maximum number of instances in a page, and the size after which it is full.
 const PAGE: Limit = Limit { rows: 1_024, bytes: 4 << 20 };
@@ -89,13 +89,13 @@ impl Workflows {
 /// An order by time, and the time and id after which a page begins.
 type From = (Order, Option<(u64, String)>);
 
-fn parse(position: &str) -> Result<(u64, String), WorkflowError> {
+pub(crate) fn parse(position: &str) -> Result<(u64, String), WorkflowError> {
     let parts =
         position.split_once(':').and_then(|(us, id)| Some((us.parse().ok()?, id.to_owned())));
     parts.ok_or_else(|| WorkflowError::Position(position.to_owned()))
 }
 
-async fn by_id(
+pub(crate) async fn by_id(
     snapshot: &dyn Snapshot,
     app: &str,
     after: Option<&str>,
@@ -151,7 +151,11 @@ async fn by_status_and_time(
 }
 
 /// The records of `ids`, and whether the page is full before the last.
-async fn records(snapshot: &dyn Snapshot, app: &str, ids: &[String]) -> Result<Page, StoreFault> {
+pub(crate) async fn records(
+    snapshot: &dyn Snapshot,
+    app: &str,
+    ids: &[String],
+) -> Result<Page, StoreFault> {
     let (mut instances, mut bytes) = (Vec::new(), 0);
     for batch in ids.chunks(BATCH_SIZE) {
         if bytes >= PAGE.bytes {
@@ -168,15 +172,12 @@ async fn records(snapshot: &dyn Snapshot, app: &str, ids: &[String]) -> Result<P
     Ok((instances, false))
 }
 
-/// Builds the indexes in the background, so that the first listing need not.
-pub(crate) async fn backfill(hub: Arc<Hub>) {
-    hub.until_stopped(until_done(&**hub.world(), &hub.app, || index_all(&hub))).await;
-}
-
 /// Builds the indexes for instances that 0.2 has written, which had none by time.
-async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
+pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
     let app = (hub.app.clone(),);
-    if hub.space.snapshot(Level::Linearizable).await?.get(&ALL_BY_TIME.key(&app)).await?.is_some() {
+    let marks = [ALL_BY_TIME.key(&app), SEARCH_INDEX.key(&app)];
+    let marks = hub.space.snapshot(Level::Linearizable).await?.get_many(&marks).await?;
+    if marks.iter().any(Option::is_some) {
         return Ok(());
     }
     let mut after = None::<String>;
@@ -193,7 +194,9 @@ async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
                 for keys in batch.iter().map(|(id, _)| Keys::new(&hub.app, id)) {
                     let found = tx.get(&INSTANCES, &keys.pair()).await?;
                     let indexed = found.map(|(instance, _)| instance.indexed());
-                    keys.index_writes(None, indexed).into_iter().for_each(|write| tx.write(write));
+                    keys.listing_writes(None, indexed.as_ref())
+                        .into_iter()
+                        .for_each(|write| tx.write(write));
                 }
                 Ok(())
             };

@@ -6,8 +6,8 @@
 
 use crate::{
     hub::{Hub, locked},
-    listing,
     runner::Signal,
+    search,
     tables::{MARKS, NOTICES, SLOTS, TIMERS},
 };
 use outrigger_coordination::GroupError;
@@ -16,7 +16,10 @@ use outrigger_keyspace::{KeyRange, Level, Space, StoreFault, TransactError, Tx, 
 use outrigger_work::{Limit, Scan, Slot, Slots, TimeUnit, Timers, until_done};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -41,6 +44,8 @@ pub(crate) struct Ownership {
     session: Mutex<Option<String>>,
     owned: Mutex<BTreeMap<u32, Arc<Slot>>>,
     is_member: Mutex<bool>,
+    /// Whether the task that keeps the search index complete has been started.
+    keeps_index: AtomicBool,
     /// Whether this process has been given slots; also `true` while it is not a member.
     pub(crate) is_assigned: watch::Sender<bool>,
     /// Changes when a worker connects or disconnects.
@@ -64,6 +69,7 @@ impl Ownership {
             session: Mutex::default(),
             owned: Mutex::default(),
             is_member: Mutex::default(),
+            keeps_index: AtomicBool::new(false),
             is_assigned: watch::Sender::new(true),
             workers: watch::Sender::new(()),
             draining: CancellationToken::new(),
@@ -109,7 +115,9 @@ impl Hub {
         if self.workers.count() > 0 && !std::mem::replace(&mut *is_member, true) {
             ownership.is_assigned.send_replace(false);
             let (world, hub) = (self.world(), || Arc::clone(self));
-            drop(world.spawn("workflow listing", Box::pin(listing::backfill(hub()))));
+            if !ownership.keeps_index.swap(true, Ordering::Relaxed) {
+                drop(world.spawn("workflow index", Box::pin(search::keep_index(hub()))));
+            }
             drop(world.spawn("workflow member", Box::pin(hub().be_member())));
         }
     }

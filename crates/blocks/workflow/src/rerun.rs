@@ -69,7 +69,9 @@ impl Workflows {
             new_id: &|| hub.new_id(),
             past: &[],
         };
-        let turn = copy(&context, &source, &events[..=rerun.position(&events)?], &rerun, &run);
+        let mut turn = copy(&context, &source, &events[..=rerun.position(&events)?], &rerun, &run);
+        hub.derive_tags(&mut turn.record, &turn.events);
+        turn.record.summarize(&turn.events);
         let keys = Keys::new(&hub.app, &id);
         let body = async |tx: Tx| {
             if tx.get_raw(&keys.record).await?.is_some() {
@@ -200,6 +202,7 @@ fn initial_record(context: &TurnContext<'_>, source: &Instance, run: &str) -> In
         run: run.to_owned(),
         first_run: run.to_owned(),
         tags: source.tags.clone(),
+        derived_tags: source.derived_tags.clone(),
         code_version: source.code_version.clone(),
         trace: source.trace.as_ref().map(|trace| child_span(context, trace)),
         ancestry: source.ancestry.clone(),

@@ -13,6 +13,8 @@ outrigger_server::catalogue! {
         "Name an app of the caller's own namespace, by its id alone.";
     WORKFLOW_EVENT_UNNAMED = "ERR_WORKFLOW_EVENT_NAME_MISSING", "", 400, InvalidArgument,
         "Give the event the name that the workflow's code waits for.";
+    WORKFLOW_FILTER = "ERR_WORKFLOW_FILTER_INVALID", "", 400, InvalidArgument,
+        "Correct the filter; outrigger workflow list --help names its conditions.";
     WORKFLOW_ANSWER = "ERR_WORKFLOW_ANSWER_UNEXPECTED", "", 409, Aborted,
         "Do not send it again: the work is done already, or is given to a worker again.";
     WORKFLOW_DENIED = "ERR_WORKFLOW_ACCESS_DENIED", "", 403, PermissionDenied,

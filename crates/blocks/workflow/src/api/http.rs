@@ -4,15 +4,13 @@
 
 use super::{
     grpc::{event_data, text},
-    list::list,
     messages::{
         ParentWorkflow, RerunBody, StartedWorkflow, StuckWorkflow, StuckWorkflows, WorkflowHistory,
-        WorkflowPage, WorkflowStatus,
+        WorkflowStatus,
     },
     operation::{counted, fault, find, holder, properties, start_once, status, unknown},
-    parameters::{
-        AppQuery, PurgeQuery, SearchQuery, StartQuery, StatusQuery, SuspendQuery, TerminateQuery,
-    },
+    parameters::{AppQuery, PurgeQuery, StartQuery, StatusQuery, SuspendQuery, TerminateQuery},
+    search::WorkflowFailure,
     timeline::timeline,
     waits::wait,
 };
@@ -30,6 +28,8 @@ use outrigger_server::{
     idempotency::RequestKey,
     routes,
 };
+
+pub use crate::deprecated::ListWorkflows;
 
 routes! {
     /// Starts an instance of a workflow. The body is its input. The component in the path may have any name.
@@ -73,13 +73,6 @@ routes! {
         query: PurgeQuery,
         answer: Empty<202>,
         handler: purge,
-    }
-    /// Lists the instances that match a search, in pages.
-    ListWorkflows: Read GET ALPHA1 "workflows" {
-        console: Read,
-        query: SearchQuery,
-        answer: Json<WorkflowPage>,
-        handler: list,
     }
     /// Lists the instances that make no progress, with the reason.
     ListStuckWorkflows: Read GET ALPHA1 "workflows/stuck" {
@@ -171,6 +164,8 @@ async fn get(
         last_updated_at: rfc3339(Wall(found.instance.updated_us / 1_000)),
         properties: properties(&found),
         workflow_name: found.instance.name.clone(),
+        tags: if waits.is_some() { found.instance.tags.clone() } else { Default::default() },
+        error: found.instance.error().filter(|_| waits.is_some()).map(WorkflowFailure::in_full),
         waits_for: waits.map(|waits| waits.into_iter().map(wait).collect()),
     }))
 }

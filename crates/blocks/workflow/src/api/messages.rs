@@ -1,5 +1,6 @@
 //! The requests and responses of the workflow API over HTTP.
 
+use super::search::WorkflowFailure;
 use outrigger_server::any_case;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,12 @@ pub struct WorkflowStatus {
     /// The trace that it belongs to; only together with `waitsFor`.
     #[serde(rename = "traceID", skip_serializing_if = "Option::is_none")]
     pub trace_id: Option<String>,
+    /// Its tags; only together with `waitsFor`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
+    /// Why it has failed or is stalled; only together with `waitsFor`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<WorkflowFailure>,
     /// Whether it is an instance of a saga.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_saga: bool,
@@ -107,6 +114,9 @@ pub struct WorkflowPage {
     pub workflows: Vec<ListedWorkflow>,
     /// The parameter `after` for the next page; null on the last one.
     pub next: Option<String>,
+    /// The parameters of the request that had no effect, in words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// An instance in a list.
@@ -126,8 +136,14 @@ pub struct ListedWorkflow {
     pub last_updated_at: String,
     /// How many events its history has.
     pub events: u32,
-    /// The tags that it was started with.
+    /// The tags that it was started with, and those derived from its input.
     pub tags: BTreeMap<String, String>,
+    /// The beginning of its custom status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub custom_status: Option<String>,
+    /// Why it has failed or is stalled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<WorkflowFailure>,
 }
 
 /// The instances that make no progress.

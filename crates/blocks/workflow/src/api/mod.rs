@@ -3,13 +3,13 @@
 pub(crate) mod codes;
 mod grpc;
 pub mod http;
-mod list;
 pub mod messages;
 pub(crate) mod metadata;
 mod observer;
 mod operation;
 pub mod parameters;
 pub(crate) mod problems;
+pub mod search;
 mod tasks;
 mod timeline;
 mod waits;
@@ -19,5 +19,5 @@ pub use operation::{fault, find, start_once, status};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 
-pub(crate) static ROUTES: &[&[Route]] = &[http::ROUTES, http::OTHER_POSTS];
+pub(crate) static ROUTES: &[&[Route]] = &[search::ROUTES, http::ROUTES, http::OTHER_POSTS];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS, tasks::RPCS];

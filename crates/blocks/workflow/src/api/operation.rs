@@ -4,7 +4,6 @@ use super::observer::{Span, Step, Telemetry, below, start_trace};
 use crate::{Found, Instance, Start, WorkflowError, Workflows, api::codes, metrics};
 use http::StatusCode;
 use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_proto::workflows::OrchestrationStatus;
 use outrigger_server::{
     Host,
     errors::{Entry, Fault},
@@ -144,11 +143,6 @@ const STATUS: &str = "ORCHESTRATION_STATUS_";
 pub fn status(instance: &Instance) -> &'static str {
     let name = instance.status().as_str_name();
     name.strip_prefix(STATUS).unwrap_or(name)
-}
-
-/// The inverse of [`status`], in any case.
-pub(super) fn status_named(name: &str) -> Option<OrchestrationStatus> {
-    OrchestrationStatus::from_str_name(&format!("{STATUS}{}", name.to_ascii_uppercase()))
 }
 
 /// The input, output, custom status and failure of an instance, as response properties.

@@ -8,6 +8,7 @@ use crate::{
     extension::owner_of,
     history::decoded,
     read::current_record,
+    search::recent_failures,
     stuck::{TURNS_MAX, failing, failing_in_runs, interrupted, last_events},
     tables::{BY_STATUS, Caller, INBOX, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
     time::micros,
@@ -71,6 +72,7 @@ pub(crate) async fn problems(
         }
         problems.extend(slots.into_iter().flat_map(|(found, _)| found));
     }
+    problems.extend(recent_failures(snapshot, apps).await?);
     Ok(most_urgent(problems))
 }
 

@@ -20,7 +20,7 @@ use outrigger_command::{
 };
 use outrigger_resources::json::Json;
 use outrigger_server::http::{Operation, answer::Empty};
-use search::{Search, export, list};
+use search::{Search, count, export, failures, list};
 use serde_json::{
     json,
     value::{RawValue, to_raw_value},
@@ -61,6 +61,20 @@ enum WorkflowCommand {
         #[command(flatten)]
         client_args: ClientArgs,
     },
+    /// Print how many instances match.
+    Count {
+        #[command(flatten)]
+        search: Search,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
+    /// Print the errors of failed and stalled instances, grouped by cause.
+    Failures {
+        #[command(flatten)]
+        search: Search,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
     /// Print instances with their input, output and history, as one line of JSON each.
     Export {
         #[command(flatten)]
@@ -68,7 +82,7 @@ enum WorkflowCommand {
         #[command(flatten)]
         runtime: TargetArgs,
     },
-    /// Print one instance with its input and output, and what it waits for.
+    /// Print one instance with its input, output, tags and error, and what it waits for.
     Show {
         /// The instance.
         id: String,
@@ -178,11 +192,13 @@ const EVENTS: [Column; 7] = [
 pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
     match args.subcommand {
         WorkflowCommand::List { search, limit, client_args } => {
-            let client = client_args.runtime.client(&context)?;
-            // Dapr's CLI lists all, and its scripts rely on that.
-            let limit =
-                limit.unwrap_or(if context.name == ProgramName::Dapr { u32::MAX } else { 100 });
-            list(&client, &search, limit as usize, client_args.output.format()).await?;
+            list(&client_args, &context, &search, limit).await?;
+        }
+        WorkflowCommand::Count { search, client_args } => {
+            count(&client_args, &context, &search).await?
+        }
+        WorkflowCommand::Failures { search, client_args } => {
+            failures(&client_args, &context, &search).await?;
         }
         WorkflowCommand::Export { search, runtime } => {
             export(&runtime.client(&context)?, &search).await?

@@ -91,6 +91,11 @@ impl Runner {
         let is_first = self.record().is_some_and(|it| it.started_us < record.started_us);
         let past = self.loaded.iter().filter(|it| !it.record.is_new).flat_map(|it| &it.events);
         let bytes = past.map(|it| it.bytes).chain(encoded.iter().map(Bytes::len)).sum();
+        if is_first && record.derived_tags.is_empty() {
+            // The process that has created the instance may have had no document for it.
+            self.hub.derive_tags(&mut record, &events);
+        }
+        self.hub.derive_tags(&mut record, &next_run);
         if next_run.is_empty() {
             self.append(&mut record, &events, encoded, &mut commit);
         } else {
@@ -113,6 +118,8 @@ impl Runner {
         if commit.is_fenced {
             self.add_claims(&mut record, &taken, &mut commit);
         }
+        let history = self.loaded.as_ref().and_then(|loaded| loaded.events.as_ref());
+        record.summarize_turn(&events, history.map(|it| &it.past[..]));
         commit.record = Some(record);
         if !self.commit(commit).await? {
             return Ok(false);
@@ -268,7 +275,7 @@ impl Runner {
             if record.offer_state() != loaded.record.offer_state() {
                 writes.push(keys.offers_write(record.offers.len(), record.is_stalled));
             }
-            writes.extend(keys.index_writes(loaded.indexed, Some(record.indexed())));
+            writes.extend(keys.index_writes(loaded.indexed.clone(), Some(record.indexed())));
             writes.extend((record.needs_owner() && !loaded.is_needed).then(|| keys.mark_write()));
         }
         writes.append(&mut commit.writes);

@@ -188,6 +188,7 @@ impl Runner {
         let Some(mut record) = beginning(&event, ancestry, self.hub.now_us()) else { return };
         // The first turn may run in a process that has other documents.
         self.hub.add_destination(&mut record);
+        self.hub.derive_tags(&mut record, std::slice::from_ref(&event));
         let known = self.loaded.take();
         cleanup.extend(known.iter().flat_map(|known| self.keys.cleanup_writes(&known.record)));
         let unstored = Some(Unstored { cleanup, row });

@@ -1,7 +1,10 @@
 //! The stored record of an instance, and its parts.
 
 use super::START_TIMER;
-use crate::Destination;
+use crate::{
+    Destination,
+    search::{Summary, Terms},
+};
 use outrigger_proto::workflows::{
     ExecutionStalledEvent, OrchestrationStatus, ParentInstanceInfo, PropagatedHistory,
     TaskFailureDetails, TraceContext,
@@ -41,7 +44,7 @@ pub struct Instance {
     /// The parent workflow.
     #[prost(message, optional, tag = "10")]
     pub parent: Option<ParentInstanceInfo>,
-    /// The tags from the start request.
+    /// The tags from the start request, and those derived from the input.
     #[prost(btree_map = "string, string", tag = "11")]
     pub tags: BTreeMap<String, String>,
     /// The custom status that the workflow's code has set.
@@ -128,6 +131,12 @@ pub struct Instance {
     /// The random number of the worker's connection that took the last turn; 0 if unknown. Any other may have other code.
     #[prost(fixed64, tag = "39")]
     pub worker: u64,
+    /// What a search needs to know of its history. Releases before 0.5 drop it.
+    #[prost(message, optional, boxed, tag = "40")]
+    pub summary: Option<Box<Summary>>,
+    /// The names of those `tags` that were derived from the input.
+    #[prost(string, repeated, tag = "41")]
+    pub derived_tags: Vec<String>,
 }
 
 /// An activity whose failures are no longer in the history, since the workflow has continued as new.
@@ -217,7 +226,11 @@ impl Instance {
 
     /// Where the indexes have the instance.
     pub(crate) fn indexed(&self) -> Indexed {
-        Indexed { created_us: self.created_us, status: listed(self.status()) }
+        Indexed {
+            created_us: self.created_us,
+            status: listed(self.status()),
+            terms: Terms::of(self),
+        }
     }
 
     /// Whether the instance has work that no timer and no message stands for, so that a new owner must look at it.
@@ -241,10 +254,11 @@ impl Instance {
 }
 
 /// The place of an instance in the indexes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Indexed {
     pub(super) created_us: u64,
     pub(super) status: Option<u32>,
+    pub(super) terms: Terms,
 }
 
 /// A status as the status index has it. `None` for completed instances, which are the majority and are not indexed.

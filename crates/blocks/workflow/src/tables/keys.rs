@@ -5,6 +5,7 @@ use super::{
     Listed, MARKS, Mark, Message, NOTICES, Notice, OFFERS, Offered, PURGE_TIMER, PendingTimer,
     START_TIMER, STARTS, TIMERS, Timer, WITHHELD, put, slot_of,
 };
+use crate::search::Terms;
 use bytes::Bytes;
 use outrigger_keyspace::{KeyRange, Record, Write};
 
@@ -61,14 +62,29 @@ impl Keys {
 
     /// The writes that add the instance to the indexes, move it there, or remove it.
     pub(crate) fn index_writes(&self, before: Option<Indexed>, now: Option<Indexed>) -> Vec<Write> {
+        let (before, now) = (before.as_ref(), now.as_ref());
+        let none = Terms::default();
+        let [old, new] = [before, now].map(|indexed| indexed.map_or(&none, |it| &it.terms));
+        let mut writes = old.writes_to(new, self);
+        writes.extend(self.listing_writes(before, now));
+        writes
+    }
+
+    /// The part of [`Keys::index_writes`] for the indexes by status and by time.
+    pub(crate) fn listing_writes(
+        &self,
+        before: Option<&Indexed>,
+        now: Option<&Indexed>,
+    ) -> Vec<Write> {
         let mut writes = Vec::new();
-        if before == now {
+        let place = |indexed: &Indexed| (indexed.created_us, indexed.status);
+        if before.map(place) == now.map(place) {
             return writes;
         }
-        let status = |indexed: Option<Indexed>| indexed?.status;
+        let status = |indexed: Option<&Indexed>| indexed?.status;
         let removed = status(before).filter(|before| Some(*before) != status(now));
         writes.extend(removed.map(|status| Write::Delete { key: self.index_key(status) }));
-        if let Some(Indexed { created_us, status: Some(status) }) = now {
+        if let Some((created_us, Some(status))) = now.map(place) {
             writes.push(put(self.index_key(status), &Listed { created_us }));
         }
         let [before, now] = [before, now].map(|indexed| Some(indexed?.created_us));

@@ -13,7 +13,7 @@
 //! | `0x0607` | app, status, instance | [`Listed`]: the status index; completed instances are left out |
 //! | `0x0608` | app | [`Mark`]: the status index of the app is complete |
 //! | `0x0609` | app, time of creation, instance | [`Mark`]: the index by time |
-//! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times |
+//! | `0x060a` | app | [`Mark`]: the index by time is complete, and the status index has the times; `0x0622` replaces it |
 //! | `0x060b` | app, instance, run, event number | [`Child`]: a child of a run that has continued as new, or an adopted descendant |
 //! | `0x060c` | app, instance | [`Offered`]: the instance has work that any process may do |
 //! | `0x060d` | app, stamp | [`Announcement`](crate::Announcement): a start or an end that is not published yet |
@@ -21,15 +21,20 @@
 //! | `0x060f` | app, instance, stamp | [`Withheld`]: a request of the instance that waits with it for an operator |
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
 //! | `0x0611` | id of a request | [`Mark`]: the activity is to run although its run has ended |
+//! | `0x0620` | app, term, time of creation, instance | [`Mark`]: the [search](crate::search) index |
+//! | `0x0621` | app, time of the failure, instance | [`Failed`]: a recent failure; the row expires |
+//! | `0x0622` | app | [`IndexState`]: how far the search index is built |
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 
 mod instance;
 mod keys;
+mod search;
 
 pub use instance::{Claim, Instance, Offer, PendingTimer, Replacement};
 pub(crate) use instance::{FailingActivity, Indexed, listed};
 pub(crate) use keys::Keys;
+pub(crate) use search::{FAILURES, Failed, IndexPhase, IndexState, SEARCH_INDEX, TERMS};
 
 use bytes::Bytes;
 use outrigger_keyspace::{Record, Stamp, Table, Write};

@@ -3,7 +3,7 @@
 use super::{Setup, end, start};
 use crate::{
     Limit, Limits, Order, Purge, Rerun, Retention, Until, WorkflowError,
-    tables::{ALL_BY_STATUS, ALL_BY_TIME, BY_STATUS},
+    tables::{ALL_BY_STATUS, ALL_BY_TIME, BY_STATUS, SEARCH_INDEX},
 };
 use outrigger_keyspace::Write;
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
@@ -241,7 +241,12 @@ async fn instances_are_found_by_status_also_those_of_earlier_versions() {
     };
     assert_eq!(found().await, ["c", "a", "b"]);
     let app = ("shop".to_owned(),);
-    let ranges = [BY_STATUS.range(&app), ALL_BY_STATUS.range(&app), ALL_BY_TIME.range(&app)];
+    let ranges = [
+        BY_STATUS.range(&app),
+        ALL_BY_STATUS.range(&app),
+        ALL_BY_TIME.range(&app),
+        SEARCH_INDEX.range(&app),
+    ];
     let writes = ranges.map(|range| Write::DeleteRange { range });
     workflows.0.space.write(writes.to_vec()).await.unwrap();
     assert_eq!(found().await, ["c", "a", "b"]);

@@ -1,16 +1,21 @@
-//! `outrigger workflow list` and `export`: the instances that match a search.
+//! `outrigger workflow list`, `count`, `failures` and `export`: the instances that match a search.
 
 use super::{COMPONENT, by_name, tag, what};
 use crate::api::{
-    http::{GetWorkflow, GetWorkflowHistory, ListWorkflows},
+    http::{GetWorkflow, GetWorkflowHistory},
     messages::{ListedWorkflow, WorkflowHistory, WorkflowStatus},
-    parameters::SearchQuery,
+    parameters::AppQuery,
+    search::{
+        CountWorkflows, FilterQuery, Filtered, ListWorkflowFailures, ListWorkflows, PageQuery,
+    },
 };
 use http::StatusCode;
 use outrigger_command::{
+    Context, ProgramName,
     client::Client,
     failure::Failure,
     output::{self, Column, OutputFormat},
+    target::ClientArgs,
 };
 use outrigger_resources::json::Json;
 use outrigger_server::http::{
@@ -18,15 +23,16 @@ use outrigger_server::http::{
     answer::{self, Decode},
 };
 
+// The flags of a filter. A doc comment here would replace the help of the commands that flatten it.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct Search {
-    /// Only instances in this state, such as running or failed.
+    /// Only instances in this state, such as running, or in one of several, such as failed,stalled.
     #[arg(long, short = 's', alias = "filter-status", value_name = "STATE")]
     pub(super) status: Option<String>,
     /// Only instances of this workflow.
     #[arg(long, short = 'w', alias = "filter-name", value_name = "WORKFLOW")]
     pub(super) name: Option<String>,
-    /// Only instances started with this tag.
+    /// Only instances with this tag.
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
     pub(super) tags: Vec<(String, String)>,
     /// Only instances created since this time: a timestamp, or how long ago, such as 2h.
@@ -35,9 +41,53 @@ pub(super) struct Search {
     /// Only instances created before this time.
     #[arg(long, value_name = "TIME")]
     pub(super) until: Option<String>,
+    /// Only instances with this custom status.
+    #[arg(long, value_name = "TEXT")]
+    pub(super) custom_status: Option<String>,
+    /// Only instances that wait for this event, activity or child workflow.
+    #[arg(long, value_name = "NAME")]
+    pub(super) waiting_for: Option<String>,
+    /// Only instances that have waited since this time, or longer.
+    #[arg(long, value_name = "TIME")]
+    pub(super) waiting_since: Option<String>,
+    /// Only instances with an error of this type, such as KeyError.
+    #[arg(long, value_name = "TYPE")]
+    pub(super) error: Option<String>,
+    /// Only instances whose error message contains this text.
+    #[arg(long, value_name = "TEXT")]
+    pub(super) error_text: Option<String>,
+    /// Only instances whose error comes from this activity, child workflow or saga step.
+    #[arg(long, value_name = "NAME")]
+    pub(super) failed_step: Option<String>,
+    /// Only instances whose error has this cause, as `failures` prints it.
+    #[arg(long, value_name = "ID")]
+    pub(super) cause: Option<String>,
 }
 
 impl Search {
+    /// The conditions, as a request has them.
+    pub(super) fn conditions(&self) -> FilterQuery {
+        FilterQuery {
+            tags: by_name(&self.tags),
+            status: self.status.clone().into(),
+            name: self.name.clone().into(),
+            since: self.since.clone().into(),
+            until: self.until.clone().into(),
+            custom_status: self.custom_status.clone().into(),
+            waiting_for: self.waiting_for.clone().into(),
+            waiting_since: self.waiting_since.clone().into(),
+            error: self.error.clone().into(),
+            error_text: self.error_text.clone().into(),
+            failed_step: self.failed_step.clone().into(),
+            cause: self.cause.clone().into(),
+        }
+    }
+
+    /// Whether no flag is given.
+    pub(super) fn is_empty(&self) -> bool {
+        self.conditions().text().is_empty()
+    }
+
     /// Up to `limit` matches in `order` after the position `after`. Advances `after`, to `None` after the last page.
     pub(super) async fn page(
         &self,
@@ -45,44 +95,112 @@ impl Search {
         (order, after): (&str, &mut Option<String>),
         limit: usize,
     ) -> Result<Vec<ListedWorkflow>, Failure> {
-        let query = SearchQuery {
+        let page = PageQuery {
             order: Some(order.to_owned()).into(),
             limit: Some(limit).into(),
-            tags: by_name(&self.tags),
-            status: self.status.clone().into(),
-            name: self.name.clone().into(),
-            since: self.since.clone().into(),
-            until: self.until.clone().into(),
             after: after.take().into(),
-            ..SearchQuery::default()
+            ..PageQuery::default()
         };
+        let query = Filtered::new(self.conditions(), page);
         let page = ListWorkflows::call(client, []).query(&query).send("workflows").await?;
         *after = page.next;
         Ok(page.workflows)
     }
 }
 
-const INSTANCES: [Column; 5] = [
+/// The last column is left out if no instance has an error.
+const INSTANCES: [Column; 6] = [
     Column("INSTANCE", "instanceID"),
     Column("WORKFLOW", "workflowName"),
     Column("STATUS", "runtimeStatus"),
     Column("CREATED", "createdAt"),
     Column("UPDATED", "lastUpdatedAt"),
+    Column("ERROR", "error"),
 ];
 
+const GROUPS: [Column; 8] = [
+    Column("CAUSE", "cause"),
+    Column("COUNT", "count"),
+    Column("WORKFLOW", "workflowName"),
+    Column("STATUS", "runtimeStatus"),
+    Column("FIRST", "firstAt"),
+    Column("LAST", "lastAt"),
+    Column("SAMPLE", "sampleID"),
+    Column("ERROR", "error"),
+];
+
+/// `row` with its error as one line, for a table.
+fn with_error(row: &impl serde::Serialize, error: Option<String>) -> serde_json::Value {
+    let mut row = serde_json::to_value(row).unwrap_or_default();
+    row["error"] = error.into();
+    row
+}
+
 pub(super) async fn list(
-    client: &Client,
+    client_args: &ClientArgs,
+    context: &Context,
     search: &Search,
-    limit: usize,
-    format: OutputFormat,
+    limit: Option<u32>,
 ) -> Result<(), Failure> {
+    let client = &client_args.runtime.client(context)?;
+    let format = client_args.output.format();
+    // Dapr's CLI lists all, and its scripts rely on that.
+    let limit =
+        limit.unwrap_or(if context.name == ProgramName::Dapr { u32::MAX } else { 100 }) as usize;
     let (mut found, mut after) = (Vec::new(), Some(String::new()));
     while after.is_some() && found.len() < limit {
         found.extend(search.page(client, ("newest", &mut after), limit - found.len()).await?);
     }
-    output::rows(format, &INSTANCES, &found);
+    if format == OutputFormat::Table && found.iter().any(|it| it.error.is_some()) {
+        let rows =
+            found.iter().map(|it| with_error(it, it.error.as_ref().map(ToString::to_string)));
+        output::rows(format, &INSTANCES, &Vec::from_iter(rows));
+    } else {
+        output::rows(format, &INSTANCES[..INSTANCES.len() - 1], &found);
+    }
     if after.is_some() {
         output::note("There are more instances: raise --limit, or select some, as with --status.");
+    } else if found.is_empty() && !search.is_empty() {
+        output::note("No instance matches.");
+    }
+    Ok(())
+}
+
+pub(super) async fn count(
+    client_args: &ClientArgs,
+    context: &Context,
+    search: &Search,
+) -> Result<(), Failure> {
+    let client = &client_args.runtime.client(context)?;
+    let format = client_args.output.format();
+    let query = Filtered::new(search.conditions(), AppQuery::default());
+    let counted = CountWorkflows::call(client, []).query(&query).send("workflows").await?;
+    output::done(format, &counted.count.to_string(), "count", &counted);
+    if !counted.is_complete {
+        output::note("There was no time to count all instances: select fewer, as with --since.");
+    }
+    Ok(())
+}
+
+pub(super) async fn failures(
+    client_args: &ClientArgs,
+    context: &Context,
+    search: &Search,
+) -> Result<(), Failure> {
+    let client = &client_args.runtime.client(context)?;
+    let format = client_args.output.format();
+    let query = Filtered::new(search.conditions(), AppQuery::default());
+    let found = ListWorkflowFailures::call(client, []).query(&query).send("workflows").await?;
+    if format == OutputFormat::Table {
+        let rows = found.groups.iter().map(|it| with_error(it, Some(it.error.to_string())));
+        output::rows(format, &GROUPS, &Vec::from_iter(rows));
+    } else {
+        output::rows(format, &GROUPS, &found.groups);
+    }
+    if !found.is_complete {
+        output::note("Not all failures were counted: select fewer, as with --since.");
+    } else if found.groups.is_empty() {
+        output::note("No instance that matches has an error.");
     }
     Ok(())
 }

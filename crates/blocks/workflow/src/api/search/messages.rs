@@ -1,0 +1,100 @@
+//! The responses of searches.
+
+use crate::{Filter, search::InstanceError};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Why an instance has failed, or cannot go on.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct WorkflowFailure {
+    /// The type of the error. If the workflow has passed on the error of a step, it is the type of that error.
+    #[serde(rename = "type")]
+    pub error_type: String,
+    /// The activity, child workflow or saga step that has failed, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<String>,
+    /// The message. A list has only its beginning.
+    pub message: String,
+    /// The id of the cause, which the errors of one bug share.
+    pub cause: String,
+}
+
+impl WorkflowFailure {
+    pub(crate) fn brief(error: InstanceError<'_>) -> Self {
+        Self {
+            error_type: error.error_type.to_owned(),
+            step: error.step.map(str::to_owned),
+            message: error.headline(),
+            cause: error.cause.to_string(),
+        }
+    }
+
+    pub(crate) fn in_full(error: InstanceError<'_>) -> Self {
+        Self { message: error.message.to_owned(), ..Self::brief(error) }
+    }
+}
+
+impl fmt::Display for WorkflowFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.error_type)?;
+        if let Some(step) = &self.step {
+            write!(f, " in {step}")?;
+        }
+        write!(f, ": {}", self.message)
+    }
+}
+
+/// How many instances match a filter.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct WorkflowCount {
+    /// Their number.
+    pub count: u64,
+    /// Whether all were counted. Counting stops after 20 seconds.
+    #[serde(rename = "all")]
+    pub is_complete: bool,
+}
+
+/// The instances that have an error, by cause.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct WorkflowFailures {
+    /// The groups, the largest first.
+    pub groups: Vec<WorkflowFailureGroup>,
+    /// Whether all instances were counted. Counting stops after 20 seconds, and tells up to 1,000 causes apart.
+    #[serde(rename = "all")]
+    pub is_complete: bool,
+}
+
+/// The instances whose errors have one cause.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct WorkflowFailureGroup {
+    /// The id of the cause.
+    pub cause: String,
+    /// How many instances have it.
+    pub count: u64,
+    /// The name of their workflow.
+    pub workflow_name: String,
+    /// The state of the sample, such as `FAILED` or `STALLED`.
+    pub runtime_status: String,
+    /// The error of the sample.
+    pub error: WorkflowFailure,
+    /// When the first of them failed.
+    pub first_at: String,
+    /// When the last of them failed.
+    pub last_at: String,
+    /// The id of the instance that failed last.
+    #[serde(rename = "sampleID")]
+    pub sample_id: String,
+    /// The filter that selects exactly these instances.
+    pub filter: Filter,
+    /// The same filter as the query of a URL.
+    pub query: String,
+}

@@ -1,0 +1,136 @@
+//! The routes that list, count and group the instances that match a filter.
+
+mod messages;
+mod query;
+
+pub use messages::{WorkflowCount, WorkflowFailure, WorkflowFailureGroup, WorkflowFailures};
+pub use query::{FilterQuery, Filtered, PageQuery};
+
+use super::{
+    codes,
+    messages::{ListedWorkflow, WorkflowPage},
+    operation::{fault, find, status},
+    parameters::AppQuery,
+};
+use crate::{Filter, Instance, Order, search::FailureGroup};
+use outrigger_kernel::Wall;
+use outrigger_server::{
+    clock::rfc3339,
+    errors::{Fault, malformed},
+    http::{Exchange, Request, answer::Json},
+    routes,
+};
+
+/// The size of a page unless the request sets one.
+const LIMIT: usize = 100;
+/// How much of a custom status a list has.
+const CUSTOM_STATUS_CHARS_MAX: usize = 300;
+
+routes! {
+    /// Lists the instances that match a search, in pages.
+    ListWorkflows: Read GET ALPHA1 "workflows" {
+        console: Read,
+        query: Filtered<PageQuery>,
+        answer: Json<WorkflowPage>,
+        handler: list,
+    }
+    /// Counts the instances that match a search.
+    CountWorkflows: Read GET ALPHA1 "workflows/count" {
+        console: Read,
+        query: Filtered<AppQuery>,
+        answer: Json<WorkflowCount>,
+        handler: count,
+    }
+    /// Groups the instances that have an error by its cause.
+    ListWorkflowFailures: Read GET ALPHA1 "workflows/failures" {
+        console: Read,
+        query: Filtered<AppQuery>,
+        answer: Json<WorkflowFailures>,
+        handler: failures,
+    }
+}
+
+async fn list(
+    x: &Exchange<'_>,
+    request: Request<'_, ListWorkflows>,
+) -> Result<Json<WorkflowPage>, Fault> {
+    let query = request.query();
+    let page = &query.rest;
+    let order = match page.order.get() {
+        None | Some("id") => Order::Id,
+        Some("oldest") => Order::Oldest,
+        Some("newest") => Order::Newest,
+        Some(other) => {
+            return Err(malformed(&format!("order is id, oldest or newest, not {other:?}")));
+        }
+    };
+    let (filter, warnings) = query.lenient_filter(&*x.host.world)?;
+    let limit = page.limit.get().and_then(|text| text.parse().ok()).unwrap_or(LIMIT);
+    let workflows = find(x.host, page.app_id.get())?;
+    let found = workflows.search(&filter, order, page.after.get(), limit).await;
+    let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+    let workflows =
+        found.instances.into_iter().map(|(id, instance)| listed(id, instance)).collect();
+    Ok(Json(WorkflowPage { workflows, next: found.next, warnings }))
+}
+
+fn time(us: u64) -> String {
+    rfc3339(Wall(us / 1_000))
+}
+
+fn listed(id: String, instance: Instance) -> ListedWorkflow {
+    let shortened = |status: &String| format!("{status:.CUSTOM_STATUS_CHARS_MAX$}");
+    ListedWorkflow {
+        id,
+        runtime_status: status(&instance).to_owned(),
+        created_at: time(instance.created_us),
+        last_updated_at: time(instance.updated_us),
+        events: instance.events,
+        custom_status: instance.custom_status.as_ref().map(shortened),
+        error: instance.error().map(WorkflowFailure::brief),
+        workflow_name: instance.name,
+        tags: instance.tags,
+    }
+}
+
+async fn count(
+    x: &Exchange<'_>,
+    request: Request<'_, CountWorkflows>,
+) -> Result<Json<WorkflowCount>, Fault> {
+    let query = request.query();
+    let filter = query.filter(&*x.host.world)?;
+    let count = find(x.host, query.rest.app_id.get())?.count(&filter).await;
+    let count = count.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+    Ok(Json(WorkflowCount { count: count.instances, is_complete: count.is_complete }))
+}
+
+async fn failures(
+    x: &Exchange<'_>,
+    request: Request<'_, ListWorkflowFailures>,
+) -> Result<Json<WorkflowFailures>, Fault> {
+    let query = request.query();
+    let filter = query.filter(&*x.host.world)?;
+    let found = find(x.host, query.rest.app_id.get())?.failures(&filter).await;
+    let (groups, is_complete) = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
+    let groups = groups.iter().filter_map(|group| shown(group, &filter)).collect();
+    Ok(Json(WorkflowFailures { groups, is_complete }))
+}
+
+/// A group among the instances that `filter` selects.
+fn shown(group: &FailureGroup, filter: &Filter) -> Option<WorkflowFailureGroup> {
+    let (id, instance) = &group.sample;
+    let error = WorkflowFailure::brief(instance.error()?);
+    let filter = Filter { cause: Some(error.cause.clone()), ..filter.clone() };
+    Some(WorkflowFailureGroup {
+        cause: error.cause.clone(),
+        count: group.count,
+        workflow_name: instance.name.clone(),
+        runtime_status: status(instance).to_owned(),
+        error,
+        first_at: time(group.first_us),
+        last_at: time(group.last_us),
+        sample_id: id.clone(),
+        query: FilterQuery::from(&filter).text(),
+        filter,
+    })
+}

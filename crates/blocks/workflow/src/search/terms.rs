@@ -1,0 +1,200 @@
+//! The terms under which the index has an instance, and those that a filter looks up. Pure.
+//!
+//! A term is a hash, so a key has a bounded length and no text of the instance. Terms are chosen so that an instance that runs
+//! without trouble writes few rows: its name, its tags, and two statuses.
+
+use super::{
+    Filter,
+    cause::{CauseId, short_type},
+    filter::{name_of_status, unquoted},
+    summary::{WaitKind, name_hash},
+};
+use crate::{
+    Instance,
+    tables::{FAILURES, Failed, Keys, Mark, TERMS, put},
+};
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{Record, Write};
+use outrigger_proto::workflows::OrchestrationStatus;
+use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// How long a failure counts as recent.
+const RECENT: Duration = Duration::from_secs(60 * 60);
+
+/// A hash of several strings. It is part of keys, so it must never change.
+pub(super) fn hash(parts: &[&str]) -> u64 {
+    parts.iter().fold(0, |seed, part| xxh3_64_with_seed(part.as_bytes(), seed))
+}
+
+fn status(status: OrchestrationStatus) -> u64 {
+    hash(&["status", name_of_status(status)])
+}
+
+/// Takes the place of the status *running* while a worker has an activity that it got at once. The names of such activities are not
+/// indexed, since they change with every turn. A search reads the records of these instances instead: the capacity of the workers
+/// limits their number.
+fn busy() -> u64 {
+    hash(&["busy"])
+}
+
+fn awaited(name: u64) -> u64 {
+    xxh3_64_with_seed(&name.to_be_bytes(), hash(&["awaited"]))
+}
+
+fn custom_status(text: &str) -> u64 {
+    hash(&["custom status", &unquoted(text)])
+}
+
+fn error_type(name: &str) -> u64 {
+    hash(&["error", &short_type(name)])
+}
+
+fn failed_step(name: &str) -> u64 {
+    hash(&["failed step", name])
+}
+
+fn cause(id: &str) -> u64 {
+    hash(&["cause", id])
+}
+
+/// The terms of a workflow name and of tags.
+fn labels<'a>(
+    name: Option<&str>,
+    tags: impl IntoIterator<Item = (&'a String, &'a String)>,
+) -> Vec<u64> {
+    let tags = tags.into_iter().map(|(name, value)| hash(&["tag", name, value]));
+    name.map(|name| hash(&["name", name])).into_iter().chain(tags).collect()
+}
+
+/// Whether the instances with this status are also indexed by status and label together. Without that, a search for the few
+/// failures of a large tenant would have to step through all failures.
+fn is_exceptional(status: OrchestrationStatus) -> bool {
+    use OrchestrationStatus::{Completed, Pending, Running};
+    !matches!(status, Pending | Running | Completed)
+}
+
+fn combined(label: u64, with: OrchestrationStatus) -> u64 {
+    xxh3_64_with_seed(&label.to_be_bytes(), status(with))
+}
+
+/// The rows that an instance has for searches.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Terms {
+    created_us: u64,
+    /// In ascending order.
+    terms: Vec<u64>,
+    /// When it has failed and why, if `doctor` is to mention that.
+    failure: Option<(u64, CauseId)>,
+}
+
+impl Terms {
+    pub(crate) fn of(instance: &Instance) -> Self {
+        let state = instance.status();
+        let mut terms = labels(Some(&instance.name), &instance.tags);
+        if is_exceptional(state) {
+            terms.extend(terms.clone().into_iter().map(|label| combined(label, state)));
+        }
+        let mut is_busy = false;
+        for wait in instance.awaited() {
+            if wait.kind() == WaitKind::Direct && state == OrchestrationStatus::Running {
+                is_busy = true;
+            } else {
+                terms.push(awaited(wait.name));
+            }
+        }
+        terms.push(if is_busy { busy() } else { status(state) });
+        terms.extend(instance.custom_status.as_deref().map(custom_status));
+        let error = instance.error();
+        if let Some(error) = &error {
+            terms.extend(error.types().map(error_type));
+            terms.extend(error.step.map(failed_step));
+            terms.push(cause(&error.cause.to_string()));
+        }
+        terms.sort_unstable();
+        terms.dedup();
+        let failure = error.filter(|it| state == OrchestrationStatus::Failed && !it.is_declined);
+        Self {
+            created_us: instance.created_us,
+            terms,
+            failure: failure.map(|it| (it.at_us, it.cause)),
+        }
+    }
+
+    /// The terms whose rows `other` does not have.
+    fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = u64> + 'a {
+        let shared: &[u64] = if self.created_us == other.created_us { &other.terms } else { &[] };
+        self.terms.iter().copied().filter(move |term| shared.binary_search(term).is_err())
+    }
+
+    /// The writes that replace the rows `self` of an instance by the rows `new`.
+    pub(crate) fn writes_to(&self, new: &Self, keys: &Keys) -> Vec<Write> {
+        let key = |term, at_us| TERMS.key(&(keys.app.clone(), term, at_us, keys.instance.clone()));
+        let deleted =
+            self.without(new).map(|term| Write::Delete { key: key(term, self.created_us) });
+        let added = new.without(self).map(|term| put(key(term, new.created_us), &Mark {}));
+        let mut writes = Vec::from_iter(deleted.chain(added));
+        if self.failure != new.failure {
+            let key = |at_us| FAILURES.key(&(keys.app.clone(), at_us, keys.instance.clone()));
+            writes.extend(self.failure.map(|(at_us, _)| Write::Delete { key: key(at_us) }));
+            writes.extend(new.failure.map(|(at_us, cause)| Write::Put {
+                key: key(at_us),
+                value: Failed { cause: cause.0 }.encode_record(),
+                expires_at: Some(Wall(at_us / 1_000).plus(RECENT)),
+            }));
+        }
+        writes
+    }
+}
+
+impl Filter {
+    /// The terms to look up. An instance that matches has at least one term of each list.
+    pub(super) fn conditions(&self) -> Vec<Vec<u64>> {
+        let labels = labels(self.name.as_deref(), &self.tags);
+        let mut conditions = Vec::new();
+        if self.status.is_empty()
+            || labels.is_empty()
+            || !self.status.iter().all(|it| is_exceptional(*it))
+        {
+            conditions.extend(labels.into_iter().map(|label| vec![label]));
+            conditions.push(with_status(&self.status));
+        } else {
+            let with_each = |label| self.status.iter().map(|it| combined(label, *it)).collect();
+            conditions.extend(labels.into_iter().map(with_each));
+        }
+        let single = [
+            self.custom_status.as_deref().map(custom_status),
+            self.error.as_deref().map(error_type),
+            self.failed_step.as_deref().map(failed_step),
+            self.cause.as_deref().map(cause),
+        ];
+        conditions.extend(single.into_iter().flatten().map(|term| vec![term]));
+        match &self.waiting_for {
+            Some(name) => conditions.push(vec![awaited(name_hash(name)), busy()]),
+            None if self.waiting_since.is_some() => conditions.push(with_status(&OPEN)),
+            None => {}
+        }
+        if self.error_text.is_some() {
+            conditions.push(with_status(&WITH_ERRORS));
+        }
+        conditions.retain(|terms| !terms.is_empty());
+        conditions
+    }
+
+    /// Whether every instance that meets the [conditions](Self::conditions) matches.
+    pub(super) fn is_decided_by_index(&self) -> bool {
+        !self.concerns_waits() && self.error_text.is_none()
+    }
+}
+
+/// The statuses of instances that may wait for a step or an event.
+const OPEN: [OrchestrationStatus; 3] =
+    [OrchestrationStatus::Running, OrchestrationStatus::Stalled, OrchestrationStatus::Suspended];
+/// The statuses of instances that may have an error.
+pub(super) const WITH_ERRORS: [OrchestrationStatus; 3] =
+    [OrchestrationStatus::Failed, OrchestrationStatus::Stalled, OrchestrationStatus::Suspended];
+
+fn with_status(statuses: &[OrchestrationStatus]) -> Vec<u64> {
+    let busy = statuses.contains(&OrchestrationStatus::Running).then(busy);
+    statuses.iter().map(|it| status(*it)).chain(busy).collect()
+}

@@ -1,0 +1,34 @@
+//! The tables of the [search](crate::search).
+
+use super::Mark;
+use outrigger_keyspace::Table;
+
+pub(crate) const TERMS: Table<(String, u64, u64, String), Mark> = Table::new(0x0620);
+pub(crate) const FAILURES: Table<(String, u64, String), Failed> = Table::new(0x0621);
+pub(crate) const SEARCH_INDEX: Table<(String,), IndexState> = Table::new(0x0622);
+
+/// A recent failure of an instance.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Failed {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) cause: u64,
+}
+
+/// How far the search index of an app is built. With this row, the indexes by status and by time are complete.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct IndexState {
+    #[prost(enumeration = "IndexPhase", tag = "1")]
+    pub(crate) phase: i32,
+    /// While it is being built: the id of the last instance that is indexed.
+    #[prost(string, optional, tag = "2")]
+    pub(crate) after: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub(crate) enum IndexPhase {
+    /// It may lack rows, or have wrong ones.
+    Outdated = 0,
+    Building = 1,
+    Complete = 2,
+}
