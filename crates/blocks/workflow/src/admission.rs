@@ -3,11 +3,14 @@
 //! A queue holds ids, so a queued instance has no runner and nothing of it is in memory. Each name has queues of its
 //! own, and large work is queued apart from small, so that what waits for one limit delays nothing else.
 //!
+//! Within a queue, higher [priorities](crate::flow) are first and keys take turns. Queues take turns too, unless one has a higher priority.
+//!
 //! When a queue of activities stands still because the workers are full, its first instances [offer](crate::offers)
 //! their activities to the other processes. A queue that moves is left alone: claims of two processes on one instance
 //! make its turns start over.
 
 use crate::{
+    flow::{FairQueue, Lane, Position},
     hub::{Hub, locked},
     limits::Permits,
     runner::Signal,
@@ -16,10 +19,10 @@ use crate::{
 };
 use outrigger_work::RETRY_DELAY;
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap},
     sync::{Arc, Mutex},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// Work up to this size is bounded by its number alone.
 pub(crate) const SMALL_BYTES: usize = 64 << 10;
@@ -81,13 +84,19 @@ pub(crate) struct Admission {
     queues: Mutex<BTreeMap<Class, Queue>>,
     /// By kind, held by the queue that gets the next free capacity of the workers. Queues take it in turn.
     next_in_line: [tokio::sync::Mutex<()>; 2],
+    /// Notified when a queue may no longer be outranked.
+    ranks_changed: Notify,
     memory: Budget,
 }
 
 #[derive(Default)]
 struct Queue {
     /// Instances, with the size of their work.
-    waiting: VecDeque<(Arc<str>, usize)>,
+    waiting: FairQueue<(Arc<str>, usize)>,
+    /// The one for which a ticket is being acquired.
+    head: Option<Position>,
+    /// Whether it waits for room at the workers, and not for a limit of its own.
+    is_contending: bool,
     /// The same instances, and whether each has been asked to offer the work that it has queued.
     ids: HashMap<Arc<str>, bool>,
 }
@@ -95,7 +104,12 @@ struct Queue {
 impl Default for Admission {
     fn default() -> Self {
         let memory = Budget::new(LARGE_BYTES_MAX);
-        Self { queues: Mutex::default(), next_in_line: Default::default(), memory }
+        Self {
+            queues: Mutex::default(),
+            next_in_line: Default::default(),
+            ranks_changed: Notify::new(),
+            memory,
+        }
     }
 }
 
@@ -108,7 +122,7 @@ impl Hub {
         bytes: usize,
         is_served: bool,
     ) -> Option<Ticket> {
-        let Admission { queues, next_in_line, memory } = &self.admission;
+        let Admission { queues, next_in_line, memory, .. } = &self.admission;
         let others_wait = || {
             next_in_line[class.kind as usize].try_lock().is_err()
                 || locked(queues).contains_key(class)
@@ -127,6 +141,7 @@ impl Hub {
     pub(crate) fn enqueue(
         self: &Arc<Self>,
         class: Class,
+        lane: Lane,
         (instance, bytes): (&str, usize),
         was_asked: bool,
     ) {
@@ -139,7 +154,10 @@ impl Hub {
         });
         let instance: Arc<str> = instance.into();
         if queue.ids.insert(Arc::clone(&instance), was_asked).is_none() {
-            queue.waiting.push_back((instance, bytes));
+            if queue.waiting.highest_priority().is_some_and(|highest| highest < lane.priority) {
+                self.admission.ranks_changed.notify_waiters();
+            }
+            queue.waiting.push(lane, (instance, bytes));
         }
     }
 
@@ -207,13 +225,64 @@ impl Hub {
         is_valid.then(|| Ticket { class: class.clone(), reservation, memory, _permits: permits })
     }
 
+    /// Waits for room at the workers. It leaves the room to queues with a higher priority.
     async fn reserve(&self, class: &Class) -> Reservation {
-        let _first = self.admission.next_in_line[class.kind as usize].lock().await;
-        self.workers.when(|| self.workers.try_reserve(class)).await
+        let admission = &self.admission;
+        let _contender = Contender::new(admission, class);
+        loop {
+            // Created before the check, so that no change in between is missed.
+            let ranks_changed = admission.ranks_changed.notified();
+            if admission.is_outranked(class) {
+                ranks_changed.await;
+                continue;
+            }
+            let _first = admission.next_in_line[class.kind as usize].lock().await;
+            let room_or_rival = || match admission.is_outranked(class) {
+                true => Some(None),
+                false => self.workers.try_reserve(class).map(Some),
+            };
+            if let Some(reservation) = self.workers.when(room_or_rival).await {
+                return reservation;
+            }
+        }
+    }
+}
+
+/// Marks a queue as waiting for room at the workers, until it is dropped.
+struct Contender<'a>(&'a Admission, &'a Class);
+
+impl<'a> Contender<'a> {
+    fn new(admission: &'a Admission, class: &'a Class) -> Self {
+        admission.set_contending(class, true);
+        Self(admission, class)
+    }
+}
+
+impl Drop for Contender<'_> {
+    fn drop(&mut self) {
+        self.0.set_contending(self.1, false);
+        self.0.ranks_changed.notify_waiters();
     }
 }
 
 impl Admission {
+    fn set_contending(&self, class: &Class, is_contending: bool) {
+        if let Some(queue) = locked(&self.queues).get_mut(class) {
+            queue.is_contending = is_contending;
+        }
+    }
+
+    /// Whether work with a higher priority than any of `class` waits for the same room.
+    fn is_outranked(&self, class: &Class) -> bool {
+        let queues = locked(&self.queues);
+        let own = queues.get(class).and_then(|queue| queue.waiting.highest_priority());
+        queues.iter().any(|(other, queue)| {
+            other.kind == class.kind
+                && queue.is_contending
+                && queue.waiting.highest_priority() > own
+        })
+    }
+
     /// Removes the instances whose offers have been taken, except for the head, which waits for a ticket. Returns those,
     /// and the instances that are to make offers now.
     fn next_to_offer(
@@ -222,19 +291,22 @@ impl Admission {
         has_offers: impl Fn(&str) -> bool,
     ) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
         let (mut queues, mut taken, mut asked) = (locked(&self.queues), Vec::new(), Vec::new());
-        let Some(Queue { waiting, ids }) = queues.get_mut(class) else { return (taken, asked) };
-        let mut at = 0;
-        while let Some((id, _)) = waiting.get(at).filter(|_| at < OFFERING_MAX).cloned() {
-            if ids.insert(Arc::clone(&id), true) != Some(true) {
-                asked.push(id);
-            } else if at > 0 && !has_offers(&id) {
-                waiting.remove(at);
-                ids.remove(&id);
-                taken.push(id);
-                continue;
+        let Some(Queue { waiting, ids, head, .. }) = queues.get_mut(class) else {
+            return (taken, asked);
+        };
+        let mut removed = Vec::new();
+        for (at, (position, (id, _))) in waiting.iter().enumerate() {
+            if at - removed.len() >= OFFERING_MAX {
+                break;
             }
-            at += 1;
+            if ids.insert(Arc::clone(id), true) != Some(true) {
+                asked.push(Arc::clone(id));
+            } else if Some(position) != *head && !has_offers(id) {
+                ids.remove(id);
+                removed.push(position);
+            }
         }
+        taken.extend(removed.into_iter().filter_map(|position| Some(waiting.remove(position)?.0)));
         (taken, asked)
     }
 
@@ -242,10 +314,14 @@ impl Admission {
     fn advance(&self, class: &Class, is_served: bool) -> Option<(Arc<str>, usize)> {
         let mut queues = locked(&self.queues);
         let queue = queues.get_mut(class)?;
-        if is_served && let Some((served, _)) = queue.waiting.pop_front() {
+        if is_served
+            && let Some((served, _)) = queue.head.and_then(|head| queue.waiting.remove(head))
+        {
             queue.ids.remove(&served);
         }
-        let head = queue.waiting.front().cloned();
+        let first = queue.waiting.iter().next().map(|(position, work)| (position, work.clone()));
+        let (position, head) = first.unzip();
+        queue.head = position;
         if head.is_none() {
             queues.remove(class);
         }

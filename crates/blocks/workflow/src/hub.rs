@@ -7,6 +7,7 @@ use crate::{
     announcements::Destination,
     error::WorkflowError,
     extension::Extended,
+    flow::Flows,
     limits::{Limits, PermitSession},
     namespace,
     options::OptionsByName,
@@ -54,6 +55,7 @@ pub(crate) struct Hub {
     pub(crate) workers: Arc<Workers>,
     pub(crate) ownership: Ownership,
     pub(crate) admission: Admission,
+    pub(crate) flows: Flows,
     pub(crate) activities: Activities,
     /// The instances whose turns wait for a worker's response, each with the time since when.
     pub(crate) turns: Tracker<(String, Wall)>,
@@ -150,6 +152,7 @@ impl Workflows {
             app: app.to_owned(),
             ownership: Ownership::new(&space, app, lease),
             admission: Admission::default(),
+            flows: Flows::default(),
             activities: Activities::default(),
             cache: Budget::new(CACHE_BYTES),
             readers: Arc::new(Semaphore::new(READERS_MAX)),

@@ -21,6 +21,7 @@
 //! | `runner/` | the task that drives one instance |
 //! | `runner/activities.rs` | why an activity starts once |
 //! | `admission.rs`, `limits.rs` | when a turn or activity may start; the queues of instances that wait for that |
+//! | `flow/` | limits, fairness and priorities by a key from the input |
 //! | `workers.rs`, `activity.rs` | the connected workers, and their work in flight |
 //! | `refusal.rs`, `replay_check.rs` | whether a worker has the right code for an instance: pure |
 //! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
@@ -51,6 +52,7 @@ mod error;
 mod extension;
 mod failing_runs;
 mod family;
+mod flow;
 mod history;
 mod hub;
 mod limits;

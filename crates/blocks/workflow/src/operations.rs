@@ -294,7 +294,10 @@ impl Workflows {
         let (hub, keys) = (&self.0, Keys::new(&self.0.app, id));
         let message = Message::new(&unnumbered_event(hub.now_us(), event), "");
         let message = Message { first_run: instance.first_run.clone(), ..message };
-        let writes = keys.enqueue_writes(&message).into_iter().chain([keys.notice_write()]);
+        let writes = keys
+            .enqueue_writes_in(instance.lane(), &message)
+            .into_iter()
+            .chain([keys.notice_write()]);
         let committed = hub.space.write(writes.collect()).await?;
         Ok(INBOX.key(&(keys.app, keys.instance, committed.stamp(0))))
     }

@@ -14,6 +14,7 @@ impl Workflows {
             options.into_iter().map(|(name, options)| (name, Arc::new(options))).collect();
         for Self(hub) in self.engines() {
             locked(&hub.options).clone_from(&options);
+            hub.flows.set(&options);
         }
     }
 

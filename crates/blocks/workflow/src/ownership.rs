@@ -5,6 +5,7 @@
 //! notice, and those whose timers are due.
 
 use crate::{
+    flow::FairQueue,
     hub::{Hub, locked},
     runner::Signal,
     search,
@@ -12,7 +13,7 @@ use crate::{
 };
 use outrigger_coordination::GroupError;
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{KeyRange, Level, Space, StoreFault, TransactError, Tx, Write};
+use outrigger_keyspace::{Direction, KeyRange, Level, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_work::{Limit, Scan, Slot, Slots, TimeUnit, Timers, until_done};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,6 +36,9 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const PAGE: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 /// How many instances are being woken at once, so that a backlog does not become as many runners.
 const WAKING_MAX: usize = 256;
+
+/// How many marks of a slot are put into a fair order before the first of them is woken.
+const ORDERED_MAX: usize = 100_000;
 
 /// The slots of one app, as one process has them.
 pub(crate) struct Ownership {
@@ -210,7 +214,10 @@ impl Hub {
         self.ownership.is_assigned.send_replace(true);
         let _owned = Owned(&self, slot.number);
         let watching = async {
-            tokio::join!(biased; self.follow_notices(&slot), self.follow_marks(&slot), self.follow_timers(&slot))
+            if !self.flows.is_empty() {
+                until_done(&**self.world(), &self.app, || self.drop_notices(&slot)).await;
+            }
+            tokio::join!(biased; self.follow_notices(&slot), self.follow_marks(&slot), self.follow_timers(&slot), Box::pin(self.follow_flows(&slot)))
         };
         tokio::select! {
             biased;
@@ -224,6 +231,7 @@ impl Hub {
         let mut workers = self.worker_changes();
         loop {
             let mut left = Some(MARKS.range(&(self.app.clone(), slot.number)));
+            let mut found = FairQueue::default();
             while let Some(range) = left {
                 let read = || async {
                     let snapshot = self.space.snapshot(Level::Linearizable).await?;
@@ -232,8 +240,13 @@ impl Hub {
                 };
                 let (marks, has_more) = until_done(&**self.world(), &self.app, read).await;
                 left = marks.last().filter(|_| has_more).map(|last| range.after(&last.stored_key));
-                for mark in marks {
-                    self.wake_in_turn(&mark.key.2, true).await;
+                marks.into_iter().for_each(|mark| found.push(mark.value, mark.key.2));
+                // Reading marks is much faster than waking, so the backlog of one key hardly delays the instances of another.
+                if left.is_some() && !self.flows.is_empty() && found.len() < ORDERED_MAX {
+                    continue;
+                }
+                while let Some(instance) = found.pop() {
+                    self.wake_in_turn(&instance, true).await;
                 }
             }
             drop(workers.changed().await);
@@ -261,6 +274,19 @@ impl Hub {
         }
     }
 
+    /// Deletes the notices that have piled up while the slot had no owner, so that those of other keys do not wait behind them. The
+    /// marks and timers, which are read afterwards, stand for the same instances.
+    async fn drop_notices(&self, slot: &Slot) -> Result<(), StoreFault> {
+        let all = NOTICES.range(&(self.app.clone(), slot.number));
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let page = snapshot.scan(&all, 1, Direction::Backward).await?;
+        drop(snapshot);
+        if let Some(last) = page.entries.first() {
+            self.delete_notices(slot, &all, &last.key).await?;
+        }
+        Ok(())
+    }
+
     /// Wakes the instances of the first notices, and deletes those. Returns whether there are more.
     async fn take_notices(
         self: &Arc<Self>,
@@ -275,7 +301,17 @@ impl Hub {
         for notice in &notices {
             self.wake_in_turn(&notice.value.instance, false).await;
         }
-        let range = KeyRange::new(all.start.clone(), all.after(&last.stored_key).start);
+        Ok(self.delete_notices(slot, all, &last.stored_key).await? && has_more)
+    }
+
+    /// Deletes the notices up to the key `last`. Returns `false` if the slot has another owner.
+    async fn delete_notices(
+        &self,
+        slot: &Slot,
+        all: &KeyRange,
+        last: &[u8],
+    ) -> Result<bool, StoreFault> {
+        let range = KeyRange::new(all.start.clone(), all.after(last).start);
         let delete = async |tx: Tx| {
             // If this deletion is lost, the instances are merely woken again.
             tx.relaxed();
@@ -288,7 +324,7 @@ impl Hub {
         };
         let deadline = Deadline::after(&**self.world(), TIMEOUT);
         let deleted = self.space.transact(deadline, delete).await;
-        Ok(deleted.map_err(TransactError::into_error)?.0 && has_more)
+        Ok(deleted.map_err(TransactError::into_error)?.0)
     }
 
     /// Wakes an instance once few enough others are being woken. With `retries`, a stalled one is tried again.

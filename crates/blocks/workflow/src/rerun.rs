@@ -206,6 +206,7 @@ fn initial_record(context: &TurnContext<'_>, source: &Instance, run: &str) -> In
         code_version: source.code_version.clone(),
         trace: source.trace.as_ref().map(|trace| child_span(context, trace)),
         ancestry: source.ancestry.clone(),
+        flow: source.flow.clone(),
         ..Instance::default()
     };
     record.set_state(OrchestrationStatus::Running);

@@ -9,6 +9,7 @@ mod deploys;
 mod events;
 mod fake_worker;
 mod family;
+mod flow;
 mod lifecycle;
 mod problems;
 mod recorded;

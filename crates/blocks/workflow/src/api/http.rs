@@ -145,7 +145,9 @@ async fn get(
     let found = found.ok_or_else(|| unknown(&id))?;
     // On request only, since it reads the history, and clients poll this route.
     let waits = if is_true(&query.waits) {
-        Some(workflows.waits(&id).await.map_err(failed)?)
+        let mut waits = workflows.waits(&id).await.map_err(failed)?.into_iter().map(wait).collect();
+        Box::pin(workflows.explain_queueing(&found.instance, &mut waits)).await.map_err(failed)?;
+        Some(waits)
     } else {
         None
     };
@@ -166,7 +168,7 @@ async fn get(
         workflow_name: found.instance.name.clone(),
         tags: if waits.is_some() { found.instance.tags.clone() } else { Default::default() },
         error: found.instance.error().filter(|_| waits.is_some()).map(WorkflowFailure::in_full),
-        waits_for: waits.map(|waits| waits.into_iter().map(wait).collect()),
+        waits_for: waits,
     }))
 }
 

@@ -81,12 +81,12 @@ pub struct ParentWorkflow {
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct WorkflowWait {
-    /// `resume`, `turn`, `start`, `timer`, `retry`, `event`, `activity` or `child`.
+    /// `resume`, `turn`, `start`, `timer`, `retry`, `event`, `activity`, `child`, `concurrency` or `rate`.
     pub kind: String,
-    /// The name of the event, activity or child workflow.
+    /// The name of the event, activity or child workflow; or the key whose limit is reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The id of the child.
+    /// The id of the child, or of the oldest instance that counts against the concurrency.
     #[serde(rename = "instanceID", skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The app that runs the activity or child, if that is another one.

@@ -14,10 +14,12 @@ mod tasks;
 mod timeline;
 mod waits;
 
+pub use crate::flow::api as queues;
 pub(crate) use observer::Telemetry;
 pub use operation::{fault, find, start_once, status};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 
-pub(crate) static ROUTES: &[&[Route]] = &[search::ROUTES, http::ROUTES, http::OTHER_POSTS];
+pub(crate) static ROUTES: &[&[Route]] =
+    &[search::ROUTES, queues::ROUTES, http::ROUTES, http::OTHER_POSTS];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS, tasks::RPCS];

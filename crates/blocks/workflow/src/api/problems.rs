@@ -6,6 +6,7 @@
 use crate::{
     Obstacle, Workflows,
     extension::owner_of,
+    flow,
     history::decoded,
     read::current_record,
     search::recent_failures,
@@ -41,12 +42,20 @@ const FAILURES_MIN: u32 = 3;
 /// How long work may wait for a worker before that is a warning, and before it is an error.
 const UNSERVED_AFTER_US: (u64, u64) = (5_000_000, 60_000_000);
 
-pub(crate) static GAUGES: [Declared; 1] = [Declared {
-    name: "outrigger_workflows_running",
-    kind: "gauge",
-    labels: &["app_id"],
-    help: "Workflow instances with the status running, counted up to 10,000",
-}];
+pub(crate) static GAUGES: [Declared; 2] = [
+    Declared {
+        name: "outrigger_workflows_running",
+        kind: "gauge",
+        labels: &["app_id"],
+        help: "Workflow instances with the status running, counted up to 10,000",
+    },
+    Declared {
+        name: "outrigger_workflows_queued",
+        kind: "gauge",
+        labels: &["app_id", "workflow_name"],
+        help: "Workflow instances that wait for the concurrency or the rate of their key, counted up to 10,000 for an app",
+    },
+];
 
 /// The problems of `apps`, of which those in `running` have a runtime. `workflows` are those of any app.
 pub(crate) async fn problems(
@@ -73,6 +82,7 @@ pub(crate) async fn problems(
         problems.extend(slots.into_iter().flat_map(|(found, _)| found));
     }
     problems.extend(recent_failures(snapshot, apps).await?);
+    problems.extend(flow::report::problems(workflows, apps).await?);
     Ok(most_urgent(problems))
 }
 
@@ -320,7 +330,7 @@ pub(crate) async fn backlog(workflows: &Workflows, app: &str) -> Result<u64, Sto
         instances
             .extend(suspended.into_iter().zip(records).filter(|it| runs(&it.1)).map(|it| it.0));
     }
-    Ok(instances.len() as u64)
+    Ok(instances.len() as u64 + flow::report::due_gates(snapshot, app, now_us).await?)
 }
 
 /// Whether the instance only waits for activities that other apps run. These count in their backlog.
@@ -352,6 +362,9 @@ pub(crate) async fn gauges(
                 with_status(&*snapshot, name, OrchestrationStatus::Running).await?.len() as f64;
         }
         samples.push(Sample { gauge: &GAUGES[0], labels: vec![app], value });
+    }
+    for (labels, count) in flow::report::queued_counts(&*snapshot, apps).await? {
+        samples.push(Sample { gauge: &GAUGES[1], labels: labels.into(), value: count as f64 });
     }
     Ok(samples)
 }

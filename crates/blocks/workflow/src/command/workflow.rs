@@ -1,6 +1,7 @@
 //! `outrigger workflow`: lists workflow instances, shows their history, and controls them.
 
 mod purge;
+mod queues;
 mod retries;
 mod search;
 
@@ -96,6 +97,7 @@ enum WorkflowCommand {
         #[command(flatten)]
         client_args: ClientArgs,
     },
+    Queues(queues::QueuesArgs),
     /// Start an instance.
     #[command(alias = "run")]
     Start {
@@ -204,6 +206,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
             export(&runtime.client(&context)?, &search).await?
         }
         WorkflowCommand::Show { id, client_args } => show(&client_args, &context, &id).await?,
+        WorkflowCommand::Queues(args) => return queues::run(args, &context).await,
         WorkflowCommand::History { id, client_args } => {
             let client = client_args.runtime.client(&context)?;
             let history =

@@ -114,6 +114,7 @@ impl Workflows {
         if let Some(new) = Arc::get_mut(&mut engine.0) {
             new.access.needs_grant = hub.access.needs_grant;
             new.extended.extension = Some(extension);
+            new.flows.copy(&hub.flows);
             locked(&new.destinations).clone_from(&locked(&hub.destinations));
             locked(&new.options).clone_from(&locked(&hub.options));
         }

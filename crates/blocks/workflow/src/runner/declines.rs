@@ -14,6 +14,7 @@ impl Runner {
     /// Whether this process may run the activity `number` of `record`, or its [`TURN`].
     pub(super) fn may_run(&self, record: &Instance, number: i32) -> bool {
         !record.is_stopped()
+            && !record.is_queued()
             && (self.is_owner() || record.offer(number).is_some_and(|it| self.hub.takes(it)))
     }
 

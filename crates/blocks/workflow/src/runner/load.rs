@@ -3,6 +3,7 @@
 use super::{Runner, remote::Request};
 use crate::{
     admission::SMALL_BYTES,
+    flow::Standing,
     history::{self, decoded},
     tables::{INBOX, INSTANCES, Indexed, Instance, Message, Origin, STARTS},
     turn::is_control,
@@ -88,6 +89,8 @@ pub(super) struct NewEvent {
     pub(super) is_unknown: bool,
     /// For the start of a child workflow: the encoded history that its ancestors propagate.
     pub(super) ancestry: Bytes,
+    /// For a start: what the instance inherits from the flow of the one that starts it.
+    pub(super) heritage: Option<Box<Standing>>,
     /// The inbox key, if the event is stored.
     pub(super) row: Option<Bytes>,
     bytes: usize,
@@ -154,9 +157,20 @@ impl Inbox {
             self.request = Some(Request { row: stored_key, revision, message, event });
             return Ok(());
         }
-        let Message { run, first_run, origin, ancestry, sender, .. } = message;
+        let Message { run, first_run, origin, ancestry, sender, heritage, .. } = message;
         let (row, rest) = (Some(stored_key), NewEvent::default());
-        let new = NewEvent { event, run, first_run, origin, sender, ancestry, row, bytes, ..rest };
+        let new = NewEvent {
+            event,
+            run,
+            first_run,
+            origin,
+            sender,
+            ancestry,
+            heritage,
+            row,
+            bytes,
+            ..rest
+        };
         if is_control(&new.event) {
             self.controls.extend((!is_seen).then_some(new));
         } else if matches!(new.event.event_type, Some(EventType::ExecutionStarted(_))) {

@@ -18,6 +18,7 @@
 //! | `mod.rs` | the main loop |
 //! | `load.rs` | reading an instance, its history and its inbox |
 //! | `start.rs` | creating an instance |
+//! | `flow.rs` | queueing it for the limits of its key |
 //! | `control.rs` | terminating, suspending and resuming; what follows the end |
 //! | `turns.rs` | a turn, from its events to its commit |
 //! | `dispatch.rs` | finding a worker that can run a turn |
@@ -31,6 +32,7 @@ mod activities;
 mod control;
 mod declines;
 mod dispatch;
+mod flow;
 mod load;
 mod remote;
 mod save;
@@ -43,6 +45,7 @@ pub(crate) use start::{StartRequest, beginning};
 use crate::{
     activity::Report,
     admission::{Class, Ticket},
+    flow::Lane,
     hub::Hub,
     tables::{Instance, Keys},
     workers::Kind,
@@ -120,6 +123,8 @@ pub(crate) struct Runner {
     start_requests: VecDeque<StartRequest>,
     creating: Option<Creating>,
     tickets: Vec<Ticket>,
+    /// For an activity that another app has requested: the lane of its caller.
+    requested_lane: Lane,
     /// The classes whose activities are offered if they get no ticket.
     overflowing: BTreeSet<Class>,
     /// Whether nothing has happened since the activities were last claimed.
@@ -154,6 +159,7 @@ impl Runner {
             start_requests: VecDeque::new(),
             creating: None,
             tickets: Vec::new(),
+            requested_lane: Lane::default(),
             overflowing: BTreeSet::new(),
             are_activities_settled: false,
             reading: None,
@@ -233,6 +239,9 @@ impl Runner {
         if let Some(next) = self.apply_control().await? {
             return Ok(next);
         }
+        if let Some(next) = self.enter_flow().await? {
+            return Ok(next);
+        }
         if let Some(next) = self.decline_activity().await? {
             return Ok(next);
         }
@@ -308,7 +317,7 @@ impl Runner {
         let ticket = own.or_else(|| self.hub.try_ticket(&class, bytes, is_served));
         if ticket.is_none() {
             let was_asked = self.overflowing.contains(&class);
-            self.hub.enqueue(class, (&self.keys.instance, bytes), was_asked);
+            self.hub.enqueue(class, self.lane(), (&self.keys.instance, bytes), was_asked);
         }
         ticket
     }

@@ -49,6 +49,7 @@ impl Runner {
         }
         let (mut commit, deletion) = (request.commit(), self.deletion(&request));
         let Request { row, mut message, event, .. } = request;
+        self.requested_lane = message.lane();
         let (hub, id) = (std::sync::Arc::clone(&self.hub), self.keys.instance.clone());
         let (caller, number) = (message.requested_by.clone().unwrap_or_default(), event.event_id);
         let (slot, session) = (hub.slot(self.keys.slot), hub.session());

@@ -276,7 +276,12 @@ impl Runner {
                 writes.push(keys.offers_write(record.offers.len(), record.is_stalled));
             }
             writes.extend(keys.index_writes(loaded.indexed.clone(), Some(record.indexed())));
-            writes.extend((record.needs_owner() && !loaded.is_needed).then(|| keys.mark_write()));
+            let before = (!self.is_unstored()).then_some(&loaded.record);
+            writes.extend(self.hub.flows.writes(keys, before, record));
+            if record.needs_owner() && (!loaded.is_needed || record.lane() != loaded.record.lane())
+            {
+                writes.push(keys.mark_write_in(record.lane()));
+            }
         }
         writes.append(&mut commit.writes);
         writes.extend(commit.rows.iter().map(|row| Write::Delete { key: row.clone() }));
@@ -290,7 +295,8 @@ impl Runner {
                 message.sender.clone_from(&keys.app);
             }
             let to = Keys::new(&app, &instance);
-            writes.extend(to.enqueue_writes(&message));
+            // The sender's lane is the best guess: most messages stay within a family of instances.
+            writes.extend(to.enqueue_writes_in(self.lane(), &message));
             if let Some(slot) = self.hub.slot(to.slot).filter(|_| app == keys.app) {
                 slots.insert(to.slot, slot);
                 woken.push(instance);

@@ -140,6 +140,7 @@ impl Runner {
             }
             let orphans = self.orphans().await?;
             self.prepare(start.event, &start.ancestry, None, (orphans, start.row));
+            self.inherit(start.heritage);
         } else if let Some(request) = self.start_requests.pop_front() {
             let is_repeated = request.receipt.as_ref().is_some_and(Receipt::is_taken);
             let allowed = match replaced {

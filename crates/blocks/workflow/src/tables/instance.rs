@@ -3,6 +3,7 @@
 use super::START_TIMER;
 use crate::{
     Destination,
+    flow::Standing,
     search::{Summary, Terms},
 };
 use outrigger_proto::workflows::{
@@ -104,6 +105,9 @@ pub struct Instance {
     /// Why the instance is stalled.
     #[prost(string, tag = "30")]
     pub stall_reason: String,
+    /// Its key and priority, and whether it waits for a limit on its key.
+    #[prost(message, optional, boxed, tag = "50")]
+    pub flow: Option<Box<Standing>>,
     /// The work that any process may do.
     #[prost(message, repeated, tag = "31")]
     pub offers: Vec<Offer>,
@@ -235,7 +239,7 @@ impl Instance {
 
     /// Whether the instance has work that no timer and no message stands for, so that a new owner must look at it.
     pub(crate) fn needs_owner(&self) -> bool {
-        self.needs_worker() || !self.activities.is_empty() && !self.has_ended()
+        self.needs_worker() || !self.activities.is_empty() && !self.has_ended() && !self.is_queued()
     }
 
     /// Whether that work is for a worker of its own app.
@@ -243,7 +247,9 @@ impl Instance {
         let is_scheduled = || self.timers.iter().any(|timer| timer.number == START_TIMER);
         let starts = self.is_new && !is_scheduled();
         let has_activities = self.activities.len() > self.remote_activities.len();
-        (starts || self.needs_turn || self.is_stalled || has_activities) && !self.has_ended()
+        (starts || self.needs_turn || self.is_stalled || has_activities)
+            && !self.has_ended()
+            && !self.is_queued()
     }
 
     /// Whether the instance has reached a final status.

@@ -5,7 +5,7 @@ use super::{
     Listed, MARKS, Mark, Message, NOTICES, Notice, OFFERS, Offered, PURGE_TIMER, PendingTimer,
     START_TIMER, STARTS, TIMERS, Timer, WITHHELD, put, slot_of,
 };
-use crate::search::Terms;
+use crate::{flow::Lane, search::Terms};
 use bytes::Bytes;
 use outrigger_keyspace::{KeyRange, Record, Write};
 
@@ -128,15 +128,25 @@ impl Keys {
 
     /// The write that marks the instance as needing an owner.
     pub(crate) fn mark_write(&self) -> Write {
-        put(self.mark(), &Mark {})
+        self.mark_write_in(Lane::default())
+    }
+
+    /// The same with the instance's lane, by which a new owner decides which instances to wake first.
+    pub(crate) fn mark_write_in(&self, lane: Lane) -> Write {
+        put(self.mark(), &lane)
     }
 
     /// The writes that append a message to the inbox and mark the instance.
     pub(crate) fn enqueue_writes(&self, message: &Message) -> [Write; 2] {
+        self.enqueue_writes_in(Lane::default(), message)
+    }
+
+    /// The same for an instance whose lane is known.
+    pub(crate) fn enqueue_writes_in(&self, lane: Lane, message: &Message) -> [Write; 2] {
         let value = message.encode_record();
         let prefix = INBOX.start_with(&self.pair());
         let sent = Write::PutStamped { prefix, suffix: Bytes::new(), value, expires_at: None };
-        [sent, self.mark_write()]
+        [sent, self.mark_write_in(lane)]
     }
 
     /// The write that tells the slot's owner to wake the instance.

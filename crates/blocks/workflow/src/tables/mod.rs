@@ -7,7 +7,7 @@
 //! | `0x0601` | app, instance | [`Batch`]: the events that a run begins with, until its first turn |
 //! | `0x0602` | app, instance, number of the first event | [`Batch`]: the events of one turn |
 //! | `0x0603` | app, instance, stamp | [`Message`]: an event that no turn has processed yet |
-//! | `0x0604` | app, slot, instance | [`Mark`]: the instance needs an owner |
+//! | `0x0604` | app, slot, instance | [`Lane`]: the mark, which says that the instance needs an owner, and how soon |
 //! | `0x0605` | app, slot, stamp | [`Notice`]: asks the owner of the slot to wake an instance |
 //! | `0x0606` | app, slot, time, instance, number | [`Timer`]: a timer that is due at that time |
 //! | `0x0607` | app, status, instance | [`Listed`]: the status index; completed instances are left out |
@@ -25,6 +25,8 @@
 //! | `0x0621` | app, time of the failure, instance | [`Failed`]: a recent failure; the row expires |
 //! | `0x0622` | app | [`IndexState`]: how far the search index is built |
 //!
+//! The tables from `0x0650` to `0x065f` are those of [flow control](crate::flow::tables).
+//!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 
 mod instance;
@@ -36,6 +38,7 @@ pub(crate) use instance::{FailingActivity, Indexed, listed};
 pub(crate) use keys::Keys;
 pub(crate) use search::{FAILURES, Failed, IndexPhase, IndexState, SEARCH_INDEX, TERMS};
 
+use crate::flow::{Lane, Standing};
 use bytes::Bytes;
 use outrigger_keyspace::{Record, Stamp, Table, Write};
 use outrigger_proto::workflows::HistoryEvent;
@@ -45,7 +48,7 @@ pub(crate) const INSTANCES: Table<(String, String), Instance> = Table::new(0x060
 pub(crate) const STARTS: Table<(String, String), Batch> = Table::new(0x0601);
 pub(crate) const HISTORY: Table<(String, String, u32), Batch> = Table::new(0x0602);
 pub(crate) const INBOX: Table<(String, String, Stamp), Message> = Table::new(0x0603);
-pub(crate) const MARKS: Table<(String, u32, String), Mark> = Table::new(0x0604);
+pub(crate) const MARKS: Table<(String, u32, String), Lane> = Table::new(0x0604);
 pub(crate) const NOTICES: Table<(String, u32, Stamp), Notice> = Table::new(0x0605);
 pub(crate) const TIMERS: Table<(String, u32, u64, String, u32), Timer> = Table::new(0x0606);
 
@@ -111,12 +114,20 @@ pub(crate) struct Message {
     /// Whether the claim was made by a run that has ended since.
     #[prost(bool, tag = "11")]
     pub(crate) is_claim_inherited: bool,
+    /// For a start, and for an activity that another app requests: what it inherits from the flow of its sender.
+    #[prost(message, optional, boxed, tag = "50")]
+    pub(crate) heritage: Option<Box<Standing>>,
     /// The app whose workflow has sent the message, if that is another app.
     #[prost(string, tag = "20")]
     pub(crate) sender: String,
 }
 
 impl Message {
+    /// The lane that it inherits.
+    pub(crate) fn lane(&self) -> Lane {
+        self.heritage.as_ref().map(|heritage| heritage.lane).unwrap_or_default()
+    }
+
     /// A message with `event` for the run `run`; for any run if that is empty.
     pub(crate) fn new(event: &HistoryEvent, run: &str) -> Self {
         let event = prost::Message::encode_to_vec(event).into();

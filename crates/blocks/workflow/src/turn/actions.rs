@@ -173,6 +173,7 @@ impl Turn {
         let message = Message {
             event: start_event.encode_to_vec().into(),
             ancestry: ancestry.map(|history| history.encode_to_vec().into()).unwrap_or_default(),
+            heritage: self.record.heritage(context.app),
             ..Message::default()
         };
         self.outgoing.push(Outgoing { app, instance, message });
@@ -283,6 +284,7 @@ impl Turn {
         let record = &mut self.record;
         record.set_state(status);
         record.ended_us = context.now_us;
+        record.leave_flow();
         record.output = output;
         record.failure = failure;
         if !(status == OrchestrationStatus::Terminated && Bug::StartActivitiesAfterEnd.is_planted())
@@ -360,7 +362,9 @@ pub(crate) fn remote(
     };
     let instance = caller.request_id(scheduled.event_id);
     let event = scheduled.encode_to_vec().into();
-    let message = Message { event, ancestry, requested_by: Some(caller), ..Message::default() };
+    let heritage = record.heritage(context.app);
+    let message =
+        Message { event, ancestry, heritage, requested_by: Some(caller), ..Message::default() };
     Outgoing { app, instance, message }
 }
 
@@ -388,7 +392,7 @@ fn detached(
     let event = unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event))
         .encode_to_vec()
         .into();
-    let message = Message { event, ..Message::default() };
+    let message = Message { event, heritage: record.heritage(context.app), ..Message::default() };
     Outgoing { app, instance: new.instance_id, message }
 }
 

@@ -1,0 +1,239 @@
+//! The gate: gives the queued instances of a group places, as far as the limits allow.
+//!
+//! The gate counts places in a snapshot on which its commit does not depend, so starts and ends never make it start over. That is safe,
+//! because only gates add places under a limit, and each reads and writes its group's window. An end that it has missed has set its timer again.
+
+use super::{
+    standing::Stage,
+    tables::{AT_ONCE, Entry, GATES, Group, PLACES, QUEUED, WINDOWS},
+    window::Window,
+};
+use crate::{
+    hub::Hub,
+    tables::{INSTANCES, Keys, Mark, put},
+};
+use futures_util::{StreamExt, future::try_join_all, stream};
+use outrigger_kernel::{Deadline, sandbox::InFlight};
+use outrigger_keyspace::{
+    Level, Snapshot, StoreFault, TransactError, Tx, Write, accepted::continuing,
+};
+use outrigger_resources::saga::Flow;
+use outrigger_work::{Limit, RETRY_DELAY, Row, Scan, Slot, TimeUnit, Timers};
+use std::{collections::BTreeSet, time::Duration};
+
+/// How many timers are read at once, and how many of their groups are served at the same time.
+const PAGE: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
+const GROUPS_AT_ONCE: usize = 32;
+/// How many instances one commit admits. The other groups are served before the next such commit.
+const BATCH_SIZE: u32 = 100;
+const COMMIT_WITHIN: Duration = Duration::from_secs(10);
+/// How long a window outlasts its period, since expiry has a coarser clock.
+const WINDOW_SLACK: Duration = Duration::from_secs(1);
+
+type Timer = Row<(String, u32, u64, String, u64), Mark>;
+type Queued = Row<(String, Group, u32, u64, String), Mark>;
+pub(super) type Attempt<T> = Result<T, TransactError<StoreFault>>;
+
+/// The places of a group.
+#[derive(Default)]
+pub(super) struct Occupancy {
+    pub(super) count: u32,
+    /// Since when the instance that has been there longest has its place, and its id.
+    pub(super) oldest: Option<(u64, String)>,
+    /// When the last one was given.
+    pub(super) newest_us: u64,
+}
+
+/// Reads up to `max` places of a group.
+pub(super) async fn occupancy(
+    snapshot: &dyn Snapshot,
+    app: &str,
+    group: &Group,
+    max: u32,
+) -> Result<Occupancy, StoreFault> {
+    let limit = Limit { rows: max as usize, ..Limit::NONE };
+    let mut places = Scan::new(snapshot, &PLACES, PLACES.range(&group.of(app))).limit(limit);
+    let mut found = Occupancy::default();
+    while let Some(Row { key: (.., id), value: place, .. }) = places.next().await? {
+        found.count += 1;
+        found.newest_us = found.newest_us.max(place.since_us);
+        if found.oldest.as_ref().is_none_or(|(since_us, _)| place.since_us < *since_us) {
+            found.oldest = Some((place.since_us, id));
+        }
+    }
+    Ok(found)
+}
+
+/// What has become of the first instances of a queue.
+#[derive(Default)]
+struct Passed {
+    admitted: u32,
+    /// The rows that have left the queue, including outdated ones.
+    removed: usize,
+    /// Whether the next one holds the queue up until an operator has ruled on it.
+    is_held_up: bool,
+}
+
+impl Hub {
+    /// Runs the gates of the groups of a slot. It never ends.
+    pub(crate) async fn follow_flows(&self, slot: &Slot) {
+        let changes = self.flows.loaded().await;
+        tokio::join!(biased; self.follow_gates(slot), self.sweep_flows(slot, changes));
+    }
+
+    async fn follow_gates(&self, slot: &Slot) {
+        let prefix = (self.app.clone(), slot.number);
+        let mut timers = Timers::new(&self.space, &GATES, &prefix, TimeUnit::Micros);
+        loop {
+            let due = timers.due(PAGE, |_| false).await;
+            let in_flight = InFlight::new(&**self.world(), "the admission of queued workflows");
+            let served = Box::pin(self.serve_gates(slot, due)).await;
+            drop(in_flight);
+            if let Err(error) = served {
+                tracing::warn!(app = self.app, %error, "the store failed for queued workflows; retrying");
+                self.world().sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Serves the groups of `timers`, and deletes those. A group that fails keeps its timers, and does not hold up the others.
+    async fn serve_gates(&self, slot: &Slot, mut timers: Vec<Timer>) -> Result<(), StoreFault> {
+        let group_of = |timer: &Timer| Group::new(&timer.key.3, timer.key.4);
+        let groups: BTreeSet<Group> = timers.iter().map(group_of).collect();
+        let serve = |group: Group| async move { (self.admit(slot, &group).await, group) };
+        let results: Vec<_> =
+            stream::iter(groups).map(serve).buffer_unordered(GROUPS_AT_ONCE).collect().await;
+        let mut outcome = Ok(());
+        for (result, group) in results {
+            if result.is_err() {
+                timers.retain(|timer| group_of(timer) != group);
+                outcome = result;
+            }
+        }
+        let timers = &timers;
+        let delete = |tx: Tx| async move {
+            // If this deletion is lost, the groups are merely looked at again.
+            tx.relaxed();
+            tx.making_room();
+            try_join_all(timers.iter().map(|timer| delete_unless_set_again(&tx, timer))).await?;
+            Ok(())
+        };
+        self.as_owner(slot, delete).await?;
+        outcome
+    }
+
+    /// Runs a transaction under the fence of `slot`. If the slot has another owner, it does nothing, and the slot's task ends.
+    pub(super) async fn as_owner<F>(
+        &self,
+        slot: &Slot,
+        body: impl Fn(Tx) -> F + Sync,
+    ) -> Result<(), StoreFault>
+    where
+        F: Future<Output = Attempt<()>> + Send,
+    {
+        let body = &body;
+        let fenced = |tx: Tx| async move {
+            if slot.fence.holds::<StoreFault>(&tx).await? {
+                return body(tx).await;
+            }
+            slot.draining.cancel();
+            Ok(())
+        };
+        let deadline = Deadline::after(&**self.world(), COMMIT_WITHIN);
+        let committed = self.space.transact(deadline, fenced).await;
+        committed.map(drop).map_err(TransactError::into_error)
+    }
+
+    /// Admits the next instances of `group`, and sets the gate's timer if no end of an instance will.
+    pub(super) async fn admit(&self, slot: &Slot, group: &Group) -> Result<(), StoreFault> {
+        let flow = &self.flows.get(&group.workflow).unwrap_or_default();
+        let body = |tx: Tx| async move { self.admit_in(&tx, group, flow).await };
+        Box::pin(continuing(self.as_owner(slot, body))).await
+    }
+
+    async fn admit_in(&self, tx: &Tx, group: &Group, flow: &Flow) -> Attempt<()> {
+        let prefix = group.of(&self.app);
+        let stored = tx.get::<_, _, StoreFault>(&WINDOWS, &prefix).await?;
+        let mut window: Window = stored.map(|(window, _)| window).unwrap_or_default();
+        // It is taken after the window was read, so it has the places of every gate that this commit does not conflict with.
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let mut free = u32::MAX;
+        if let Some(limit) = flow.concurrency {
+            let places = occupancy(&*snapshot, &self.app, group, limit).await;
+            free = limit - places.map_err(TransactError::Refused)?.count;
+        }
+        if free == 0 {
+            return Ok(());
+        }
+        let now_us = self.now_us();
+        let mut room = free.min(BATCH_SIZE);
+        if let Some(rate) = flow.rate {
+            window.advance(rate, now_us);
+            room = room.min(window.room(rate));
+        }
+        // One more than there is room for, to tell whether any are left.
+        let limit = Limit { rows: room as usize + 1, ..Limit::NONE };
+        let mut queue = Scan::new(&*snapshot, &QUEUED, QUEUED.range(&prefix)).limit(limit);
+        let queued = queue.rows().await.map_err(TransactError::Refused)?;
+        if queued.is_empty() {
+            return Ok(());
+        }
+        let passed = self.pass(tx, &queued[..queued.len().min(room as usize)], now_us).await?;
+        let mut next_us = AT_ONCE;
+        if let Some(rate) = flow.rate {
+            window.add(rate, now_us, passed.admitted);
+            next_us = window.full_until(rate).unwrap_or(AT_ONCE);
+            let expires_at = self.space.now().plus(rate.period.saturating_add(WINDOW_SLACK));
+            tx.put(&WINDOWS, &prefix, &window, Some(expires_at));
+        } else {
+            // This counts as a change of the key too.
+            tx.delete(&WINDOWS, &prefix);
+        }
+        if passed.removed < queued.len() && passed.admitted < free && !passed.is_held_up {
+            tx.write(group.gate_write(&self.app, next_us));
+        }
+        Ok(())
+    }
+
+    /// Gives these instances places, in their order.
+    async fn pass(&self, tx: &Tx, queued: &[Queued], now_us: u64) -> Attempt<Passed> {
+        let all_keys: Vec<Keys> =
+            queued.iter().map(|row| Keys::new(&self.app, &row.key.4)).collect();
+        let pairs: Vec<_> = all_keys.iter().map(Keys::pair).collect();
+        let reads = pairs.iter().map(|pair| tx.get::<_, _, StoreFault>(&INSTANCES, pair));
+        let records = try_join_all(reads).await?;
+        let mut passed = Passed::default();
+        for ((row, keys), found) in queued.iter().zip(&all_keys).zip(records) {
+            let before = found.map(|(record, _)| record).unwrap_or_default();
+            match Entry::of(keys, &before).filter(|entry| *entry.key() == row.stored_key) {
+                Some(Entry::Queued { is_stopped: true, .. }) => {
+                    passed.is_held_up = true;
+                    break;
+                }
+                Some(_) => {
+                    let mut record = before.clone();
+                    record.flow.iter_mut().for_each(|flow| flow.reach(Stage::Admitted, now_us));
+                    let writes = self.flows.writes(keys, Some(&before), &record);
+                    writes.into_iter().for_each(|write| tx.write(write));
+                    tx.write(put(keys.record.clone(), &record));
+                    tx.write(keys.mark_write_in(record.lane()));
+                    tx.write(keys.notice_write());
+                    passed.admitted += 1;
+                }
+                // A runtime of release 0.4 has changed the record.
+                None => tx.write(Write::Delete { key: row.stored_key.clone() }),
+            }
+            passed.removed += 1;
+        }
+        Ok(passed)
+    }
+}
+
+async fn delete_unless_set_again(tx: &Tx, timer: &Timer) -> Attempt<()> {
+    // The commit does not depend on a timer that has been set again, or a busy group would make it start over forever.
+    if tx.peek_raw(&timer.stored_key).await?.is_some_and(|it| it.revision == timer.revision) {
+        tx.get_raw(&timer.stored_key).await?;
+        tx.write(Write::Delete { key: timer.stored_key.clone() });
+    }
+    Ok(())
+}

@@ -1,0 +1,174 @@
+//! The tables of flow control, and the writes that keep them in step with the records.
+//!
+//! | number | key | value |
+//! |---|---|---|
+//! | `0x0650` | app, group, rank, arrival, instance | [`Mark`]: the instance is queued |
+//! | `0x0651` | app, group, instance | [`Place`]: the instance counts against the concurrency |
+//! | `0x0652` | app, slot, time, workflow, hash of the key | [`Mark`]: the gate of the group is to look at it then |
+//! | `0x0653` | app, group | [`Window`]: the recent starts, for a rate; it expires |
+//! | `0x0654` | app, workflow | [`Settings`]: the flow, for other apps |
+//!
+//! A key is users' data, so the rows have only its hash. Its text is in the records of its instances, and is purged with them.
+
+use super::{Flows, standing::Stage, window::Window};
+use crate::tables::{Instance, Keys, Mark, SLOTS, put};
+use bytes::Bytes;
+use outrigger_keyspace::{Corrupt, KeyPart, KeyReader, Table, Write};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub(crate) const QUEUED: Table<(String, Group, u32, u64, String), Mark> = Table::new(0x0650);
+pub(crate) const PLACES: Table<(String, Group, String), Place> = Table::new(0x0651);
+pub(crate) const GATES: Table<(String, u32, u64, String, u64), Mark> = Table::new(0x0652);
+pub(super) const WINDOWS: Table<(String, Group), Window> = Table::new(0x0653);
+pub(super) const SETTINGS: Table<(String, String), Settings> = Table::new(0x0654);
+
+/// No document has a longer name, and a key could not hold every name that a client sends.
+pub(super) const NAME_BYTES_MAX: usize = 1_024;
+/// The time of a gate's timer that is due at once. It is constant, so that a group has one such row however busy it is.
+pub(super) const AT_ONCE: u64 = 0;
+
+/// The instances of one workflow and key. In a stored key it begins with its slot.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Group {
+    pub(super) workflow: String,
+    pub(super) key_hash: u64,
+}
+
+impl Group {
+    pub(super) fn new(workflow: &str, key_hash: u64) -> Self {
+        Self { workflow: workflow.to_owned(), key_hash }
+    }
+
+    fn digest(&self) -> u64 {
+        xxh3_64_with_seed(self.workflow.as_bytes(), self.key_hash)
+    }
+
+    /// The slot whose owner runs the group's gate.
+    fn slot(&self) -> u32 {
+        (self.digest() % u64::from(SLOTS)) as u32
+    }
+
+    /// Tells this group of `app` from the groups of all apps.
+    pub(super) fn id(&self, app: &str) -> u64 {
+        xxh3_64_with_seed(app.as_bytes(), self.digest())
+    }
+
+    /// The prefix of the group's rows.
+    pub(super) fn of(&self, app: &str) -> (String, Self) {
+        (app.to_owned(), self.clone())
+    }
+
+    /// The write that has the gate look at the group at `due_us`.
+    pub(super) fn gate_write(&self, app: &str, due_us: u64) -> Write {
+        let key = (app.to_owned(), self.slot(), due_us, self.workflow.clone(), self.key_hash);
+        put(GATES.key(&key), &Mark {})
+    }
+}
+
+impl KeyPart for Group {
+    fn write(&self, out: &mut Vec<u8>) {
+        KeyPart::write(&self.slot(), out);
+        KeyPart::write(&self.workflow, out);
+        KeyPart::write(&self.key_hash, out);
+    }
+
+    fn read(reader: &mut KeyReader<'_>) -> Result<Self, Corrupt> {
+        let _slot: u32 = KeyPart::read(reader)?;
+        Ok(Self { workflow: KeyPart::read(reader)?, key_hash: KeyPart::read(reader)? })
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Place {
+    /// When the instance got it.
+    #[prost(uint64, tag = "1")]
+    pub(super) since_us: u64,
+    /// Whether the instance still waits for its first turn.
+    #[prost(bool, tag = "2")]
+    pub(super) is_pending: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Settings {
+    #[prost(string, tag = "1")]
+    pub(super) json: String,
+}
+
+/// The row that an instance has.
+#[derive(PartialEq, Eq)]
+pub(super) enum Entry {
+    Queued {
+        key: Bytes,
+        /// Whether the instance waits for an operator after a restore. Those behind it wait too, so that they keep their order.
+        is_stopped: bool,
+    },
+    Placed {
+        key: Bytes,
+        place: Place,
+    },
+}
+
+impl Entry {
+    pub(super) fn of(keys: &Keys, record: &Instance) -> Option<Self> {
+        let standing = record.flow.as_ref().filter(|_| !record.has_ended())?;
+        let group = record.group()?;
+        let (app, id) = keys.pair();
+        match standing.stage() {
+            Stage::Outside | Stage::Nested => None,
+            // Others pass it, and it gets its position back when it is resumed.
+            Stage::Queued if record.is_suspended && !record.is_stopped() => None,
+            Stage::Queued => {
+                // Ascending keys are descending priorities.
+                let rank = i32::MAX.abs_diff(standing.lane.priority);
+                let key = QUEUED.key(&(app, group, rank, standing.since_us, id));
+                Some(Self::Queued { key, is_stopped: record.is_stopped() })
+            }
+            Stage::Admitted | Stage::Free => {
+                let is_pending = record.started_us == 0;
+                let place = Place { since_us: standing.since_us, is_pending };
+                Some(Self::Placed { key: PLACES.key(&(app, group, id)), place })
+            }
+        }
+    }
+
+    pub(super) fn key(&self) -> &Bytes {
+        let (Self::Queued { key, .. } | Self::Placed { key, .. }) = self;
+        key
+    }
+}
+
+impl Flows {
+    /// The writes that go with a change of an instance's record. `before` is `None` if it is being created.
+    pub(crate) fn writes(
+        &self,
+        keys: &Keys,
+        before: Option<&Instance>,
+        after: &Instance,
+    ) -> Vec<Write> {
+        let mut writes = Vec::new();
+        let old = before.and_then(|before| Entry::of(keys, before));
+        let new = Entry::of(keys, after);
+        if old == new {
+            return writes;
+        }
+        writes.extend(old.map(|old| Write::Delete { key: old.key().clone() }));
+        let concerns_gate = match new {
+            Some(Entry::Placed { key, place }) => {
+                writes.push(put(key, &place));
+                false
+            }
+            Some(Entry::Queued { key, .. }) => {
+                writes.push(put(key, &Mark {}));
+                true
+            }
+            None => {
+                let was_free = before.is_some_and(|it| it.stage() == Stage::Free);
+                !was_free || !self.lacks_concurrency(&after.name)
+            }
+        };
+        if concerns_gate && let Some(group) = after.group() {
+            writes.push(group.gate_write(&keys.app, AT_ONCE));
+        }
+        writes
+    }
+}
