@@ -1,6 +1,7 @@
 //! Sagas on real processes. What faults do to them is tested in the simulation.
 
 mod changes;
+mod flow;
 mod outcomes;
 
 use anyhow::{Result, ensure};
