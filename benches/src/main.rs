@@ -97,6 +97,7 @@ const MEASURES: [(&str, Measure); 52] = [
     ("instances", measure::instances::run),
     ("backlog", measure::backlog::run),
     ("large-backlog", measure::backlog::large),
+    ("tenants", measure::tenants::run),
     ("backups", measure::backups::cost),
     ("large-backup", measure::backups::memory),
     ("soak", measure::soak::run),

@@ -42,6 +42,7 @@ pub(crate) mod soak;
 pub(crate) mod spread;
 pub(crate) mod start;
 pub(crate) mod tail;
+pub(crate) mod tenants;
 pub(crate) mod testkit;
 pub(crate) mod workflows;
 pub(crate) mod writes;
