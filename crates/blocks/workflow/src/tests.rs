@@ -15,6 +15,7 @@ mod problems;
 mod recorded;
 mod restored;
 mod scripted;
+mod search;
 mod stuck;
 mod versions;
 
