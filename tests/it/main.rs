@@ -56,4 +56,5 @@ mod testkit;
 mod torture;
 mod whole;
 mod wire_fuzz;
+mod workflow_check;
 mod workflows;

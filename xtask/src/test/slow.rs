@@ -104,6 +104,9 @@ const SLOW_END_TO_END: &[&str] = &[
     "torture::twenty_kills_among_three_processes_lose_nothing",
     // The demo under kills, `cluster::faults` and `rollouts`.
     "whole::orders_pass_a_bad_rollout_a_crash_and_a_partition",
+    // The other tests of `workflow_check`.
+    "workflow_check::java",
+    "workflow_check::many_instances_need_few_replays",
 ];
 
 /// The slow tests of `program`.

@@ -1,7 +1,10 @@
 //! `outrigger rollout`.
 
 use crate::api::{
-    http::{AbortRollout, ForgetRollout, GetRollout, ListRollouts, PromoteRollout, StartRollout},
+    http::{
+        AbortRollout, ForgetRollout, GetRollout, ListRollouts, PromoteRollout, StartQuery,
+        StartRollout,
+    },
     messages::{NewRollout, Phase, RolloutStatus},
 };
 use outrigger_command::{
@@ -16,6 +19,15 @@ use std::{process::ExitCode, time::Duration};
 
 /// The pause between two looks at a rollout, and for how long no runtime may answer: a deploy stops some.
 const WAITS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
+
+const ROLLOUTS: [Column; 6] = [
+    Column("APP", "app"),
+    Column("VERSION", "version"),
+    Column("PHASE", "phase"),
+    Column("%", "percent"),
+    Column("SINCE", "since"),
+    Column("CAUSE", "cause"),
+];
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -48,6 +60,9 @@ pub(crate) enum RolloutCommand {
         /// Roll back when this SLO pages.
         #[arg(long, value_name = "NAME")]
         slo: Option<String>,
+        /// Go on even if the new version cannot replay the open workflows.
+        #[arg(long)]
+        skip_workflow_check: bool,
     },
     /// Print how far a rollout has come. It ends with 1 if that was rolled back.
     Status {
@@ -84,7 +99,16 @@ impl Commands for Command {
         let (Self::Rollout(command), what) = (self, "the rollout");
         let client = |at: &AppArgs| at.args.runtime.client(&context);
         let (status, at) = match *command {
-            RolloutCommand::Start { at, new, steps, bake, outcomes, ready_within, slo } => {
+            RolloutCommand::Start {
+                at,
+                new,
+                steps,
+                bake,
+                outcomes,
+                ready_within,
+                slo,
+                skip_workflow_check,
+            } => {
                 let new = NewRollout {
                     version: new,
                     steps,
@@ -93,7 +117,15 @@ impl Commands for Command {
                     ready_within: Some(ready_within),
                     slo,
                 };
-                (StartRollout::call(&client(&at)?, [&at.app]).json(&new).send(what).await?, at)
+                let query =
+                    StartQuery { skip_workflow_check: skip_workflow_check.then_some(true).into() };
+                let client = client(&at)?;
+                let status = StartRollout::call(&client, [&at.app])
+                    .query(&query)
+                    .json(&new)
+                    .send(what)
+                    .await?;
+                (status, at)
             }
             RolloutCommand::Status { at, wait, at_most } => {
                 let status =
@@ -120,15 +152,7 @@ impl Commands for Command {
                 let all = ListRollouts::call(&args.runtime.client(&context)?, [])
                     .send("the rollouts")
                     .await?;
-                let columns = [
-                    Column("APP", "app"),
-                    Column("VERSION", "version"),
-                    Column("PHASE", "phase"),
-                    Column("%", "percent"),
-                    Column("SINCE", "since"),
-                    Column("CAUSE", "cause"),
-                ];
-                output::rows(args.output.format(), &columns, &all.rollouts);
+                output::rows(args.output.format(), &ROLLOUTS, &all.rollouts);
                 return Ok(ExitCode::SUCCESS);
             }
         };

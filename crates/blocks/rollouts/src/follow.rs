@@ -146,10 +146,12 @@ impl Follower {
                 }
             }
         };
+        let checking = self.rollouts.check_workflows(&self.host, &self.app, self.own.subscribe());
         tokio::select! {
             biased;
             never = reading => never,
             never = self.take_part() => never,
+            never = Box::pin(checking) => never,
         }
     }
 
@@ -192,7 +194,9 @@ impl Follower {
             && host.app.as_ref().is_none_or(|it| it.is_healthy() && it.closed_since().is_none());
         let (round, counts) = self.tally.read();
         let last = turn.reported.as_ref().map(|(_, it)| it);
+        let has_worker = Workflows::of(host).map(|it| it.workers() > 0);
         if is_due
+            || last.is_some_and(|it| has_worker > it.has_worker)
             || last.is_none_or(|it| {
                 it.round != round || it.counts != counts || is_ready && it.ready_ms == 0
             })
@@ -203,9 +207,16 @@ impl Follower {
             // A worker that restarts is no missing worker.
             let had_worker =
                 last.is_some_and(|it| it.round == round && it.has_worker == Some(true));
-            let has_worker = Workflows::of(host).map(|it| had_worker || it.workers() > 0);
-            let report =
-                Report { round, version: self.version(), ready_ms, counts, started_ms, has_worker };
+            let has_worker = has_worker.map(|it| it || had_worker);
+            let report = Report {
+                round,
+                version: self.version(),
+                ready_ms,
+                counts,
+                started_ms,
+                has_worker,
+                checks_workflows: has_worker == Some(true),
+            };
             self.rollouts.report(&self.app, turn.instance, &report).await?;
             turn.reported = Some((now, report));
         }

@@ -18,6 +18,7 @@
 //! | `comparison.rs`, `trial.rs` | the test; what it says about one kind |
 //! | `progress.rs`, `phases.rs` | what a rollout does next; its record after that. All of these are pure |
 //! | `store.rs`, `follow.rs`, `tally.rs` | the commits; what each runtime does in the background; what an instance counts |
+//! | `workflow_check.rs` | the replay of the open workflows on the new version, before they move to it |
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -35,5 +36,6 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod trial;
+mod workflow_check;
 
 pub use block::RolloutsBlock;

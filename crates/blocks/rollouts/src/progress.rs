@@ -158,6 +158,9 @@ impl Judge<'_> {
         let is_young = phase != Phase::Waiting && self.age() < REPORTED_WITHIN;
         Some(match end {
             _ if !seen.new.is_ready(*now) => format!("a ready instance of {version}"),
+            _ if rollout.awaits_workflow_check(seen) => {
+                format!("the replay of the open workflows at {version}")
+            }
             None => "outrigger rollout promote".to_owned(),
             Some(end) if now.0 < end || is_young => {
                 format!("{} s more", end.saturating_sub(now.0).div_ceil(1_000).max(1))

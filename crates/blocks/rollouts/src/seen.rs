@@ -33,6 +33,8 @@ pub(crate) struct Side {
     pub(crate) ready: Wall,
     /// Whether any instance has a worker of workflows; `None` if none says.
     pub(crate) has_worker: Option<bool>,
+    /// Whether any instance can replay the open workflows.
+    pub(crate) checks_workflows: bool,
 }
 
 impl Side {
@@ -61,6 +63,7 @@ impl Rollout {
             side.counts.add(&report.counts);
             side.ready = side.ready.max(Wall(report.ready_ms));
             side.has_worker = side.has_worker.max(report.has_worker);
+            side.checks_workflows |= report.checks_workflows;
         }
         // A runtime of 0.3 counts only calls and events, which must not look like flawless other work.
         if seen.old.ready.0 > 0 && seen.old.has_worker.is_none() {

@@ -94,6 +94,11 @@ pub(crate) struct Rollout {
     /// Those that have passed a check.
     #[prost(uint32, repeated, tag = "22")]
     pub(crate) checked: Vec<u32>,
+    /// The last round in which the new version has replayed the open workflows; 0 if none. If 0.4 drops it, they are replayed again.
+    #[prost(uint64, tag = "23")]
+    pub(crate) workflows_checked_round: u64,
+    #[prost(bool, tag = "24")]
+    pub(crate) skips_workflow_check: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -123,6 +128,9 @@ pub(crate) struct Report {
     /// Whether a worker of workflows is connected. 0.3 does not say.
     #[prost(bool, optional, tag = "6")]
     pub(crate) has_worker: Option<bool>,
+    /// Whether it has a worker, and would replay the open workflows on that. 0.4 does not.
+    #[prost(bool, tag = "7")]
+    pub(crate) checks_workflows: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

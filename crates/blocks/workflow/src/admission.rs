@@ -79,6 +79,13 @@ pub(crate) struct Ticket {
     _permits: Option<Permits>,
 }
 
+impl Ticket {
+    /// For a replay that [checks](crate::check) code. It does no work of the app, so only the room of the workers limits it.
+    pub(crate) fn for_replay(class: Class, reservation: Reservation) -> Self {
+        Self { class, reservation, memory: None, _permits: None }
+    }
+}
+
 /// The queues of one app in one process.
 pub(crate) struct Admission {
     queues: Mutex<BTreeMap<Class, Queue>>,

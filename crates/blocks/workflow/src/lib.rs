@@ -24,6 +24,7 @@
 //! | `flow/` | limits, fairness and priorities by a key from the input |
 //! | `workers.rs`, `activity.rs` | the connected workers, and their work in flight |
 //! | `refusal.rs`, `replay_check.rs` | whether a worker has the right code for an instance: pure |
+//! | `check/` | the same for all open instances, before a deploy |
 //! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
 //! | `search/` | filters, the search index, causes of failures, derived tags |
 //! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
@@ -46,6 +47,7 @@ mod admission;
 mod announcements;
 pub mod api;
 mod block;
+pub mod check;
 mod command;
 mod deprecated;
 mod error;

@@ -45,7 +45,7 @@ impl LastWorker {
 
 /// What identifies a step across deploys. Its input may change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+pub(crate) enum Step {
     Activity(String),
     Child(String),
     Timer,
@@ -92,16 +92,7 @@ impl ReplayCheck {
 
     /// Why the instance stalls, if `response` to this check shows that the code has changed.
     pub(crate) fn objection(&self, response: &pb::WorkflowResponse) -> Option<String> {
-        let what = match endings(response).next() {
-            Some(pb::CompleteWorkflowAction { failure_details: Some(failure), .. }) => {
-                format!("fails with {}: {:.1000}", failure.error_type, failure.error_message)
-            }
-            Some(ending) if ending.workflow_status() == OrchestrationStatus::ContinuedAsNew => {
-                "continues as new".to_owned()
-            }
-            Some(_) => "returns".to_owned(),
-            None => self.wrong_step(response)?,
-        };
+        let what = how_it_ends(response).or_else(|| self.wrong_step(response))?;
         Some(format!(
             "ReplayError: restore the workflow's code, or terminate the instance: while it replays the stored history, the code {what}"
         ))
@@ -122,8 +113,21 @@ impl ReplayCheck {
     }
 }
 
+/// What the code does, if `response` ends the run.
+pub(crate) fn how_it_ends(response: &pb::WorkflowResponse) -> Option<String> {
+    Some(match endings(response).next()? {
+        pb::CompleteWorkflowAction { failure_details: Some(failure), .. } => {
+            format!("fails with {}: {:.1000}", failure.error_type, failure.error_message)
+        }
+        ending if ending.workflow_status() == OrchestrationStatus::ContinuedAsNew => {
+            "continues as new".to_owned()
+        }
+        _ => "returns".to_owned(),
+    })
+}
+
 impl Step {
-    fn stored(event: EventType) -> Option<Self> {
+    pub(crate) fn stored(event: EventType) -> Option<Self> {
         match event {
             EventType::TaskScheduled(task) => Some(Self::Activity(task.name)),
             EventType::ChildWorkflowInstanceCreated(child) => Some(Self::Child(child.name)),
@@ -132,7 +136,7 @@ impl Step {
         }
     }
 
-    fn asked(action: &pb::WorkflowAction) -> Option<Self> {
+    pub(crate) fn asked(action: &pb::WorkflowAction) -> Option<Self> {
         match action.workflow_action_type.as_ref()? {
             WorkflowActionType::ScheduleTask(task) => Some(Self::Activity(task.name.clone())),
             WorkflowActionType::CreateChildWorkflow(child) => Some(Self::Child(child.name.clone())),
@@ -155,7 +159,7 @@ impl fmt::Display for Step {
 /// The length of `past` without the stalls and suspensions at its end, which no worker has seen.
 ///
 /// Release 0.2 stored events during a suspension. Code may rightly end over those once it is resumed, so they are left out too.
-fn end_of_last_turn(past: &[Bytes]) -> Result<usize, StoreFault> {
+pub(crate) fn end_of_last_turn(past: &[Bytes]) -> Result<usize, StoreFault> {
     let mut is_suspended = false;
     let mut end = past.len();
     for (at, event) in past.iter().enumerate().rev() {

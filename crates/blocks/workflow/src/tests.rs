@@ -4,6 +4,7 @@
 
 mod access;
 mod activities;
+mod check;
 mod crashes;
 mod deploys;
 mod events;

@@ -88,6 +88,11 @@ impl App {
         let (for_sidecar, proxy_port) = bind(0).await?;
         put_behind_proxies(&mut settings, proxy_port, is_stub);
         let sidecar = runtime.node.add_app(settings, WhenTaken::Fail).await?;
+        if runtime.is_replay_only
+            && let Some(workflows) = outrigger_workflow::Workflows::of(sidecar.host())
+        {
+            workflows.replay_only();
+        }
         let app = Arc::new(Self {
             sidecar_grpc: channel(
                 &runtime.world.real,

@@ -74,6 +74,9 @@ pub struct SandboxArgs {
     /// How long anything may hang: the start of an app, a handler or a command.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = seconds_or_span)]
     pub(crate) timeout: Duration,
+    /// For `workflow check`: never call the apps, and give their workers nothing but replays.
+    #[arg(long, hide = true)]
+    pub(crate) replay_only: bool,
 }
 
 /// Reads the value of a flag such as `--timeout`.
@@ -122,6 +125,7 @@ struct Runtime {
     late_requests: TaskTracker,
     timeout: Duration,
     grace: Duration,
+    is_replay_only: bool,
     /// Cancelled when all sidecars serve, and when the apps are to stop.
     has_sidecars: CancellationToken,
     stop: CancellationToken,
@@ -197,6 +201,7 @@ impl Runtime {
             late_requests: TaskTracker::new(),
             timeout: plan.sandbox.timeout,
             grace: plan.grace,
+            is_replay_only: plan.sandbox.replay_only,
             has_sidecars: CancellationToken::new(),
             stop: CancellationToken::new(),
             supervisors: TaskTracker::new(),
@@ -331,7 +336,13 @@ pub(crate) fn address_variables(http_port: u16, grpc_port: u16) -> [(String, Str
 
 /// The variables that apps and commands do not get: those that SDKs prefer to the ports could lead them to a real runtime.
 pub(crate) fn withheld_variables() -> Vec<String> {
-    let addresses =
-        ["DAPR_HTTP_ENDPOINT", "DAPR_GRPC_ENDPOINT", "DAPR_RUNTIME_HOST"].map(str::to_owned);
-    [catalogue::withheld_variables(), addresses.into()].concat()
+    let addresses = [
+        "DAPR_HTTP_ENDPOINT",
+        "DAPR_GRPC_ENDPOINT",
+        "DAPR_RUNTIME_HOST",
+        "DAPR_GRPC_HOST",
+        "DAPR_SIDECAR_IP",
+        "DAPR_CLIENT_PORT",
+    ];
+    [catalogue::withheld_variables(), addresses.map(str::to_owned).into()].concat()
 }

@@ -195,6 +195,9 @@ impl Supervisor {
 
     /// The sidecar stays attached to the proxy through restarts, as it does when a container restarts beside it.
     async fn attach(&self) {
+        if self.runtime.is_replay_only {
+            return;
+        }
         let sidecar = &self.app.sidecar;
         if !sidecar.is_attached() {
             sidecar.app_port().into_iter().for_each(|port| sidecar.attach(port));

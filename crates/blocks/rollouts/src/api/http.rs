@@ -22,8 +22,9 @@ use outrigger_server::{
     http::{
         Exchange, Request,
         answer::{Empty, Json},
+        query::Parameter,
     },
-    routes,
+    parameters, routes,
 };
 use std::collections::BTreeSet;
 
@@ -34,6 +35,7 @@ const TIME_MAX_MS: u64 = 366 * 24 * 3_600 * 1_000;
 routes! {
     /// Starts the rollout of a version, before its instances are deployed. A repeat returns the one that runs.
     StartRollout: Admin POST ALPHA1 "rollouts/{app}" {
+        query: StartQuery,
         json: NewRollout,
         answer: Json<RolloutStatus>,
         handler: start,
@@ -66,6 +68,14 @@ routes! {
     ForgetRollout: Admin DELETE ALPHA1 "rollouts/{app}" {
         answer: Empty,
         handler: forget,
+    }
+}
+
+parameters! {
+    /// How a rollout is started.
+    StartQuery {
+        /// With `true`, the new version need not replay the open workflows.
+        skip_workflow_check: Parameter<bool> = "skipWorkflowCheck",
     }
 }
 
@@ -238,7 +248,9 @@ async fn start(
     x: &Exchange<'_>,
     request: Request<'_, StartRollout>,
 ) -> Result<Json<RolloutStatus>, Fault> {
-    let (app, plan) = (named(x, &request.path()?[0])?, plan(request.json().await?)?);
+    let app = named(x, &request.path()?[0])?;
+    let skips_workflow_check = request.query().skip_workflow_check.get() == Some("true");
+    let plan = Rollout { skips_workflow_check, ..plan(request.json().await?)? };
     let conflict = |why: String| Fault::new(&codes::CONFLICT, why);
     let (mut old, mut ready) = (versions(x, &app, false), versions(x, &app, true));
     old.remove(&plan.version);
@@ -318,6 +330,7 @@ async fn promote(
     request: Request<'_, PromoteRollout>,
 ) -> Result<Json<RolloutStatus>, Fault> {
     let app = named(x, &request.path()?[0])?;
+    Rollouts::of(x.host)?.wait_for_workflow_check(&app).await.map_err(fault)?;
     let conflict = |why: String| Err(Fault::new(&codes::CONFLICT, why));
     change(x, &app, |found, now| match found.ok_or_else(|| not_found(&app))? {
         (it, _) if it.phase() == Phase::Done => Ok(it.clone()),
@@ -330,6 +343,9 @@ async fn promote(
                 || !seen.new.is_ready(now) && now.since(Wall(it.since_ms)).as_secs() > 1 =>
         {
             conflict(format!("no instance of {} is ready", it.version))
+        }
+        (it, seen) if it.promotes_unchecked(seen) => {
+            conflict(format!("{} is still replaying the open workflows: try again", it.version))
         }
         (it, seen) => Ok(it.promoted(seen, now)),
     })

@@ -19,6 +19,8 @@ outrigger_server::catalogue! {
         "Do not send it again: the work is done already, or is given to a worker again.";
     WORKFLOW_DENIED = "ERR_WORKFLOW_ACCESS_DENIED", "", 403, PermissionDenied,
         "Allow the operation in a WorkflowAccessPolicy of the app that has the workflow.";
+    WORKFLOW_NO_WORKER = "ERR_WORKFLOW_NO_WORKER", "", 409, FailedPrecondition,
+        "Start the app's worker of workflows beside this runtime, or raise workerTimeout.";
     WORKFLOW_START = "ERR_START_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_GET = "ERR_GET_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_PAUSE = "ERR_PAUSE_WORKFLOW", "", 500, Internal, "";

@@ -21,5 +21,5 @@ pub use operation::{fault, find, start_once, status};
 use outrigger_server::{grpc::Rpc, http::route::Route};
 
 pub(crate) static ROUTES: &[&[Route]] =
-    &[search::ROUTES, queues::ROUTES, http::ROUTES, http::OTHER_POSTS];
+    &[search::ROUTES, queues::ROUTES, crate::check::api::ROUTES, http::ROUTES, http::OTHER_POSTS];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS, tasks::RPCS];

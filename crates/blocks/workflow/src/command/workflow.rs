@@ -1,5 +1,6 @@
 //! `outrigger workflow`: lists workflow instances, shows their history, and controls them.
 
+mod check;
 mod purge;
 mod queues;
 mod retries;
@@ -83,6 +84,7 @@ enum WorkflowCommand {
         #[command(flatten)]
         runtime: TargetArgs,
     },
+    Check(Box<check::CheckArgs>),
     /// Print one instance with its input, output, tags and error, and what it waits for.
     Show {
         /// The instance.
@@ -205,6 +207,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
         WorkflowCommand::Export { search, runtime } => {
             export(&runtime.client(&context)?, &search).await?
         }
+        WorkflowCommand::Check(args) => return Box::pin(check::run(*args, &context)).await,
         WorkflowCommand::Show { id, client_args } => show(&client_args, &context, &id).await?,
         WorkflowCommand::Queues(args) => return queues::run(args, &context).await,
         WorkflowCommand::History { id, client_args } => {

@@ -84,7 +84,7 @@ pub(super) async fn ask_each(
     Ok(outcome)
 }
 
-async fn response_to(sent: &mut Sent) -> Result<pb::WorkflowResponse, Disconnect> {
+pub(crate) async fn response_to(sent: &mut Sent) -> Result<pb::WorkflowResponse, Disconnect> {
     tokio::select! {
         biased;
         Ok(Response::Turn(response)) = &mut sent.response => Ok(response),

@@ -42,6 +42,8 @@ mod unawaited;
 
 pub(crate) use start::{StartRequest, beginning};
 
+pub(crate) use dispatch::response_to;
+
 use crate::{
     activity::Report,
     admission::{Class, Ticket},

@@ -209,6 +209,8 @@ pub(super) async fn export(client: &Client, search: &Search) -> Result<(), Failu
     let mut after = Some(String::new());
     while after.is_some() {
         for ListedWorkflow { id, tags, .. } in search.page(client, ("id", &mut after), 100).await? {
+            // First, so that an instance which ends meanwhile is not exported as open without one.
+            let recording = super::check::recording(client, &id).await?;
             let instance = GetWorkflow::call(client, [COMPONENT, &id]).response().await?;
             let history = GetWorkflowHistory::call(client, [COMPONENT, &id]).response().await?;
             if history.status == StatusCode::NOT_FOUND {
@@ -218,6 +220,7 @@ pub(super) async fn export(client: &Client, search: &Search) -> Result<(), Failu
             let instance = answer::Json::<WorkflowStatus>::decode(instance, &what(&id))?;
             let history = answer::Json::<WorkflowHistory>::decode(history, &what(&id))?;
             let exported = Json::of(&instance).with("tags", Json::of(&tags));
+            let exported = exported.with("recording", Json::of(&recording));
             output::line(&exported.with("history", Json::of(&history.events)).to_string());
         }
     }

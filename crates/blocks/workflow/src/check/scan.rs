@@ -1,0 +1,93 @@
+//! Reads the open instances of an app, a page at a time. Sagas are not among them: an instance keeps its definition.
+
+use super::{paths::Paths, recording::Recording};
+use crate::{
+    Order,
+    error::WorkflowError,
+    hub::Workflows,
+    tables::{Instance, Keys, START_TIMER},
+};
+use futures_util::future::try_join_all;
+use outrigger_keyspace::Level;
+use outrigger_proto::workflows::OrchestrationStatus as Status;
+
+/// In the order in which instances usually go through them, so that one that moves on during a scan is still met.
+const OPEN: [Status; 4] = [Status::Pending, Status::Running, Status::Suspended, Status::Stalled];
+/// A page ends after this many instances, or after this many bytes of their histories.
+const PAGE_INSTANCES: usize = 4_096;
+const PAGE_BYTES: usize = 32 << 20;
+/// How many histories are read at once.
+const READS_AT_ONCE: usize = 16;
+
+/// Which of the open instances are wanted.
+pub(crate) struct Selection<'a> {
+    /// Only those of this workflow.
+    pub(crate) name: Option<&'a str>,
+    /// See [`Workflows::first_divergence`].
+    pub(crate) is_for_rollout: bool,
+}
+
+impl Selection<'_> {
+    fn includes(&self, record: &Instance) -> bool {
+        let is_scheduled = record.timers.iter().any(|timer| timer.number == START_TIMER);
+        let is_starting = record.is_new && !is_scheduled;
+        let proves_nothing = record.is_stalled || is_starting;
+        self.name.is_none_or(|name| name == record.name) && !(self.is_for_rollout && proves_nothing)
+    }
+}
+
+/// The index into [`OPEN`], and the last id, of a position.
+fn parse(position: &str) -> Option<(usize, String)> {
+    let (status, id) = position.split_once(':')?;
+    Some((status.parse().ok().filter(|status| *status < OPEN.len())?, id.to_owned()))
+}
+
+impl Workflows {
+    /// Adds the page after the position `after` to `paths`. Returns the next position, unless it was the last page.
+    pub(crate) async fn scan_open(
+        &self,
+        selection: &Selection<'_>,
+        after: Option<&str>,
+        paths: &mut Paths,
+    ) -> Result<Option<String>, WorkflowError> {
+        let (mut status, mut last) = match after {
+            Some(after) => parse(after).ok_or_else(|| WorkflowError::Position(after.to_owned()))?,
+            None => (0, String::new()),
+        };
+        let mut instances = 0;
+        let mut bytes = 0;
+        while let Some(wanted) = OPEN.get(status) {
+            let (listed, has_more) =
+                self.list((Order::Id, Some(&last)), PAGE_INSTANCES, Some(*wanted)).await?;
+            let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
+            for batch in listed.chunks(READS_AT_ONCE) {
+                let mut keys = Vec::new();
+                for (id, record) in batch {
+                    keys.extend(selection.includes(record).then(|| Keys::new(&self.0.app, id)));
+                    last.clone_from(id);
+                }
+                let mut reads = Vec::new();
+                for keys in &keys {
+                    reads.push(Recording::read(&*snapshot, keys));
+                }
+                let found = try_join_all(reads).await?;
+                for (record, recording) in found.into_iter().flatten() {
+                    bytes += recording.bytes();
+                    // It may have changed since it was listed.
+                    if selection.includes(&record) {
+                        paths.add(recording, 1)?;
+                    }
+                }
+                instances += batch.len();
+                if instances >= PAGE_INSTANCES || bytes >= PAGE_BYTES {
+                    return Ok(Some(format!("{status}:{last}")));
+                }
+            }
+            if !has_more || listed.is_empty() {
+                status += 1;
+                last.clear();
+            }
+        }
+        Ok(None)
+    }
+}

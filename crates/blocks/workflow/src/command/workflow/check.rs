@@ -1,0 +1,176 @@
+//! `outrigger workflow check`: replays the open instances of a running app, or of an export, against new code.
+
+mod source;
+mod throwaway;
+
+pub(super) use source::recording;
+
+use crate::check::{Divergence, WorkflowPath, report::Report};
+use outrigger_command::{
+    Context, Outcome,
+    failure::{Exit, Failure},
+    output::{self, OutputFormat},
+    target::{ClientArgs, seconds, without_from_alias},
+};
+use serde::Serialize;
+use source::Source;
+use std::{path::PathBuf, process::ExitCode, time::Duration};
+use throwaway::Throwaway;
+
+/// The check ends after the code has hung or exited this often, since each time costs a timeout and a restart.
+const RESTARTS_MAX: usize = 3;
+
+/// Replay the open instances against new code, before you deploy it.
+///
+/// COMMAND is started beside a throwaway runtime. No activity runs, and the instances do not change. The exit code is 10 if the code diverges from a history.
+#[derive(Clone, Debug, clap::Args)]
+#[command(mut_arg("app_id", without_from_alias))]
+pub(super) struct CheckArgs {
+    /// Take the instances from this output of `workflow export`, or from `-`, and not from a running app.
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
+    /// Only instances of this workflow.
+    #[arg(long, short = 'w', value_name = "WORKFLOW")]
+    name: Option<String>,
+    /// Replay every instance, and not a few of each path.
+    #[arg(long)]
+    every_instance: bool,
+    /// End with 3 if there is no open instance.
+    #[arg(long)]
+    fail_if_empty: bool,
+    /// How long the code may take for one turn. --timeout is for its start.
+    #[arg(long, value_name = "TIME", value_parser = seconds, default_value = "30s")]
+    turn_timeout: Duration,
+    /// A folder or file with resources that the code needs to start.
+    #[arg(long, value_name = "PATH")]
+    resources_path: Vec<PathBuf>,
+    #[command(flatten)]
+    client_args: ClientArgs,
+    /// The command line that starts the new code's worker.
+    #[arg(value_name = "COMMAND", last = true, required = true)]
+    command: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Summary {
+    passed: bool,
+    /// False if the check has ended early.
+    is_complete: bool,
+    #[serde(flatten)]
+    report: Report,
+}
+
+struct Checker<'a> {
+    args: &'a CheckArgs,
+    context: &'a Context,
+    /// Started with the first replay, and again after the code has hung or exited.
+    throwaway: Option<Throwaway>,
+    restarts: usize,
+    report: Report,
+}
+
+pub(super) async fn run(args: CheckArgs, context: &Context) -> Outcome {
+    let mut source = Source::open(&args, context)?;
+    let report = Report::default();
+    let mut checker = Checker { args: &args, context, throwaway: None, restarts: 0, report };
+    let checked = checker.check_all(&mut source).await;
+    if let Some(throwaway) = checker.throwaway {
+        throwaway.stop().await;
+    }
+    let is_complete = checked?;
+    let mut report = checker.report;
+    if report.instances == 0 && args.fail_if_empty {
+        let what = format!("{} has no open instance to check", source.name());
+        return Err(Failure::new("OUTR-0021", Exit::NotFound, what));
+    }
+    report
+        .findings
+        .sort_by_key(|it| (it.was_stalled, it.workflow_name.clone(), it.divergence.step));
+    let passed = is_complete && report.findings.iter().all(|it| it.was_stalled);
+    print(args.client_args.output.format(), &Summary { passed, is_complete, report }, &source);
+    Ok(if passed { ExitCode::SUCCESS } else { Exit::Problems.into() })
+}
+
+impl Checker<'_> {
+    /// Returns whether it has got through all instances.
+    async fn check_all(&mut self, source: &mut Source<'_>) -> Result<bool, Failure> {
+        while let Some(paths) = source.next_paths().await? {
+            for path in &paths {
+                if self.restarts >= RESTARTS_MAX {
+                    return Ok(false);
+                }
+                self.check(path, source.app_id()).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn check(&mut self, path: &WorkflowPath, app_id: Option<&str>) -> Result<(), Failure> {
+        let throwaway = match self.throwaway.take() {
+            Some(throwaway) => throwaway,
+            None => Throwaway::start(self.args, app_id, self.context).await?,
+        };
+        let mut verdicts = Vec::new();
+        for sample in &path.samples {
+            let verdict = match throwaway.replay(sample, self.args).await {
+                Ok(verdict) => verdict,
+                Err(failure) => return Err(throwaway.explain(failure).await),
+            };
+            let is_fatal = verdict.as_ref().is_some_and(Divergence::is_fatal);
+            verdicts.push(verdict);
+            if is_fatal {
+                let output = throwaway.stop().await;
+                if !output.is_empty() {
+                    output::note(&format!("The last output for {:?}:\n{output}", sample.id));
+                }
+                self.restarts += usize::from(!sample.is_stalled);
+                self.report.add(path, &verdicts);
+                return Ok(());
+            }
+        }
+        self.report.add(path, &verdicts);
+        self.throwaway = Some(throwaway);
+        Ok(())
+    }
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn print(format: OutputFormat, summary: &Summary, source: &Source<'_>) {
+    let Summary { passed, is_complete, report } = summary;
+    if format != OutputFormat::Table {
+        return output::done(format, "", "passed", summary);
+    }
+    if report.instances == 0 {
+        return output::text(&format!("Nothing to check: {} has no open instance.", source.name()));
+    }
+    for finding in &report.findings {
+        output::text(&finding.headline());
+        output::text(&format!("  {}", finding.divergence.reason));
+        output::text(&format!("  such as {}", finding.ids.join(", ")));
+    }
+    output::text(&format!(
+        "Checked {} of {} on {}, by replaying {}.",
+        counted(report.instances, "open instance"),
+        source.name(),
+        counted(report.paths, "path"),
+        report.replayed,
+    ));
+    if !is_complete {
+        output::text(&format!(
+            "The others were not checked, since the code has hung or exited {RESTARTS_MAX} times."
+        ));
+    }
+    output::text(match (passed, report.findings.is_empty()) {
+        (true, true) => "The code agrees with their histories.",
+        (true, false) => {
+            "The code agrees with their histories, apart from some that are stalled already."
+        }
+        (false, _) => {
+            "Do not deploy this code yet: put the change behind is_patched, or into a new version of the workflow."
+        }
+    });
+}

@@ -1,0 +1,127 @@
+//! The check of new code against the open instances, on a process that only replays.
+
+use super::{Setup, fake_worker, start};
+use crate::{
+    WORKER_CONCURRENCY, Work, Workflows,
+    check::{CheckError, DivergenceKind},
+};
+use futures_util::StreamExt;
+use outrigger_kernel::World;
+use outrigger_proto::workflows::{WorkflowAction, workflow_action::WorkflowActionType as Action};
+use std::collections::HashMap;
+
+/// What the new code does where the old one asks for its activity.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Code {
+    Same,
+    /// Like Go's SDK, the fake worker takes any activity for the stored one.
+    Renames,
+    Hangs,
+    Exits,
+    Lacks,
+}
+
+/// A process whose worker has `code`, and connects again after it has exited.
+fn candidate(setup: &Setup, code: Code) -> Workflows {
+    let process = setup.without_worker(i64::MAX);
+    process.replay_only();
+    connect(setup, &process, code);
+    process
+}
+
+fn connect(setup: &Setup, process: &Workflows, code: Code) {
+    let workflows = process.clone();
+    let working = async move {
+        loop {
+            let mut items = workflows.connect(&[], WORKER_CONCURRENCY);
+            while let Some(item) = items.next().await {
+                let Some(Work::Turn(request)) = item.work else { panic!("it is no turn") };
+                let token = item.completion_token;
+                let mut response = fake_worker::turn(&mut HashMap::new(), request, token);
+                for action in &mut response.actions {
+                    if let Some(Action::ScheduleTask(task)) = &mut action.workflow_action_type
+                        && code == Code::Renames
+                    {
+                        task.name = "sum".to_owned();
+                    }
+                }
+                if code == Code::Lacks {
+                    let lacks = Action::WorkflowVersionNotAvailable(Default::default());
+                    let workflow_action_type = Some(lacks);
+                    response.actions =
+                        vec![WorkflowAction { workflow_action_type, ..Default::default() }];
+                }
+                match code {
+                    Code::Hangs => {}
+                    Code::Exits => break,
+                    Code::Same | Code::Renames | Code::Lacks => drop(workflows.turn_done(response)),
+                }
+            }
+        }
+    };
+    drop(setup.world.spawn("worker", Box::pin(working)));
+}
+
+/// Instances that have run their activity and wait for an event, and one that has ended.
+async fn with_open_instances(count: usize) -> Setup {
+    let setup = Setup::new();
+    let deployed = setup.process(i64::MAX);
+    deployed.start(start("ended", "sequence", "1")).await.unwrap();
+    for at in 0..count {
+        deployed.start(start(&format!("a-{at}"), "approval", &at.to_string())).await.unwrap();
+    }
+    setup.pass(10).await;
+    deployed.suspend("a-1", None).await.unwrap();
+    setup.pass(1).await;
+    deployed.close().await;
+    setup
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_kind_of_divergence_is_found_with_its_step() {
+    for (code, expected) in [
+        (Code::Same, None),
+        (Code::Renames, Some(DivergenceKind::Changed)),
+        (Code::Hangs, Some(DivergenceKind::NoResponse)),
+        (Code::Exits, Some(DivergenceKind::WorkerLost)),
+    ] {
+        let setup = with_open_instances(40).await;
+        let runs = *setup.log.runs.lock().unwrap();
+        let finding = candidate(&setup, code).first_divergence().await.unwrap();
+        assert_eq!(finding.as_ref().map(|it| it.divergence.kind), expected, "{code:?}");
+        if let Some(finding) = finding {
+            assert_eq!(finding.divergence.place, "at step 0 (the activity add)");
+            assert_eq!(finding.instances, 40, "{code:?}");
+        }
+        assert_eq!(*setup.log.runs.lock().unwrap(), runs);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_process_that_only_replays_runs_no_instance() {
+    let setup = Setup::new();
+    let process = setup.without_worker(i64::MAX);
+    process.replay_only();
+    setup.add_worker(&process);
+    process.start(start("own", "sequence", "1")).await.unwrap();
+    setup.pass(60).await;
+    assert_eq!(*setup.log.runs.lock().unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_worker_there_is_no_result() {
+    let setup = with_open_instances(2).await;
+    let checked = setup.without_worker(i64::MAX).first_divergence().await;
+    assert!(matches!(checked, Err(CheckError::NoWorker(_))), "{checked:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_workflow_is_missing_only_if_no_worker_has_it() {
+    let setup = with_open_instances(2).await;
+    let process = candidate(&setup, Code::Lacks);
+    let finding = process.first_divergence().await.unwrap().unwrap();
+    assert_eq!(finding.divergence.kind, DivergenceKind::Missing);
+    connect(&setup, &process, Code::Same);
+    setup.pass(1).await;
+    assert_eq!(process.first_divergence().await.unwrap(), None);
+}
