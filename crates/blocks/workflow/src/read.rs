@@ -145,7 +145,10 @@ impl Workflows {
 }
 
 /// The input of the current run.
-async fn input(snapshot: &dyn Snapshot, keys: &Keys) -> Result<Option<String>, StoreFault> {
+pub(crate) async fn input(
+    snapshot: &dyn Snapshot,
+    keys: &Keys,
+) -> Result<Option<String>, StoreFault> {
     let batch = match snapshot.get(&keys.start()).await? {
         Some(start) => Some(start.bytes),
         None => {

@@ -3,14 +3,15 @@
 //! Such a release keeps neither the index nor the summaries. While it runs, the registry shows it. That it has run in the absence of
 //! this release, as after a rollback, shows in [`ALL_BY_TIME`]: a build deletes that row, and the earlier releases write it again.
 
-use super::{Terms, summarize};
+use super::{BUILDING_SLOT, Terms, summarize};
 use crate::{
-    WorkflowError,
+    WorkflowError, Workflows,
     hub::Hub,
     listing::{by_id, index_all},
     purge::commit,
     tables::{ALL_BY_TIME, INSTANCES, IndexPhase, IndexState, Keys, SEARCH_INDEX, TERMS, put},
 };
+use futures_util::{FutureExt, future::join};
 use outrigger_coordination::Registry;
 use outrigger_keyspace::{Direction, Level, ReadError, Snapshot, StoreFault, Tx, Watch, Write};
 use outrigger_server::registry::versions::shown;
@@ -19,8 +20,6 @@ use std::sync::Arc;
 
 /// The instances that one commit indexes.
 const BATCH: Limit = Limit { rows: 64, bytes: 1 << 20 };
-/// The process that owns this slot does the building.
-const BUILDING_SLOT: u32 = 0;
 
 /// The state of the index of an app, and the revision of its row.
 struct Found {
@@ -55,7 +54,7 @@ enum Then {
     Watch,
 }
 
-/// Keeps the index complete until the engine is closed.
+/// Keeps the index and the derived tags complete until the engine is closed.
 pub(crate) async fn keep_index(hub: Arc<Hub>) {
     let world = hub.world();
     let app = (hub.app.clone(),);
@@ -72,7 +71,8 @@ pub(crate) async fn keep_index(hub: Arc<Hub>) {
             }
         }
     };
-    hub.until_stopped(keeping).await;
+    let workflows = Workflows(Arc::clone(&hub));
+    hub.until_stopped(join(keeping, workflows.keep_tags()).map(drop)).await;
 }
 
 async fn step(hub: &Hub) -> Result<Then, WorkflowError> {

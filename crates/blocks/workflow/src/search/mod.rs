@@ -11,7 +11,7 @@
 //! | `terms.rs`, `join.rs` | the rows of an instance, and how a search combines them |
 //! | `backfill.rs` | indexes the instances of earlier releases |
 //! | `failures.rs` | failures by cause |
-//! | `tags.rs` | tags that are derived from the input |
+//! | `tags.rs`, `retagging.rs` | tags that are derived from the input: at a start, and for existing instances |
 
 mod backfill;
 mod cause;
@@ -19,6 +19,7 @@ mod failures;
 mod filter;
 mod join;
 mod pattern;
+mod retagging;
 mod summary;
 mod tags;
 mod terms;
@@ -56,6 +57,9 @@ const SORTED_MAX: usize = 5_000;
 const COUNTED_ROWS: usize = 10_000;
 /// How long counting goes on.
 const COUNT_WITHIN: Duration = Duration::from_secs(20);
+
+/// The process that owns this slot does the work in the background.
+const BUILDING_SLOT: u32 = 0;
 
 /// The time of creation and the id of an instance. In the order by id, the time is 0.
 type Position = (u64, String);

@@ -2,36 +2,45 @@
 
 use crate::{Instance, hub::Hub};
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
-use outrigger_resources::json::Json;
+use outrigger_resources::{json::Json, saga::Options};
 
 /// The longest value of a derived tag. Every turn rewrites the record that has it.
 const VALUE_BYTES_MAX: usize = 1_024;
 
 impl Hub {
-    /// Derives the tags of `record` from the start of a run, if that is among `events`. A tag that the start has given stays as it is.
-    /// So does one that the input has no value for: a loop need not repeat the customer in each input.
+    /// Derives the tags of `record` from the start of a run, if that is among `events`.
     pub(crate) fn derive_tags(&self, record: &mut Instance, events: &[HistoryEvent]) {
         let input = events.iter().find_map(|event| match &event.event_type {
             Some(EventType::ExecutionStarted(started)) => Some(started.input.as_deref()),
             _ => None,
         });
-        let Some(input) = input else { return };
-        let options = self.options_of(&record.name).filter(|it| !it.tags.is_empty());
-        let Some(options) = options else { return };
+        if let Some(input) = input
+            && let Some(options) = self.options_of(&record.name)
+            && !options.tags.is_empty()
+        {
+            record.derive_tags(&options, input);
+        }
+    }
+}
+
+impl Instance {
+    /// A tag that the start has given stays as it is. So does one that `input` has no value for: a loop need not repeat the customer
+    /// in each input.
+    pub(super) fn derive_tags(&mut self, options: &Options, input: Option<&str>) {
         let input = input.map_or(Json::NULL, |text| Json::or_text(text.as_bytes()));
         let scope = Json::from(serde_json::json!({})).with("input", input);
         for (name, template) in &options.tags {
-            let is_derived = record.derived_tags.contains(name);
-            if record.tags.contains_key(name) && !is_derived {
+            let is_derived = self.derived_tags.contains(name);
+            if self.tags.contains_key(name) && !is_derived {
                 continue;
             }
             let value = template.text(&scope).unwrap_or_default();
             if value.is_empty() || value.len() > VALUE_BYTES_MAX {
                 continue;
             }
-            record.tags.insert(name.clone(), value);
+            self.tags.insert(name.clone(), value);
             if !is_derived {
-                record.derived_tags.push(name.clone());
+                self.derived_tags.push(name.clone());
             }
         }
     }

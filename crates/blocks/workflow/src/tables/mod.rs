@@ -24,6 +24,7 @@
 //! | `0x0620` | app, term, time of creation, instance | [`Mark`]: the [search](crate::search) index |
 //! | `0x0621` | app, time of the failure, instance | [`Failed`]: a recent failure; the row expires |
 //! | `0x0622` | app | [`IndexState`]: how far the search index is built |
+//! | `0x0623` | app, workflow name | [`Retagged`]: how far existing instances have the tags of the document |
 //!
 //! The tables from `0x0650` to `0x065f` are those of [flow control](crate::flow::tables).
 //!
@@ -36,7 +37,9 @@ mod search;
 pub use instance::{Claim, Instance, Offer, PendingTimer, Replacement};
 pub(crate) use instance::{FailingActivity, Indexed, listed};
 pub(crate) use keys::Keys;
-pub(crate) use search::{FAILURES, Failed, IndexPhase, IndexState, SEARCH_INDEX, TERMS};
+pub(crate) use search::{
+    FAILURES, Failed, IndexPhase, IndexState, RETAGGED, Retagged, SEARCH_INDEX, TERMS,
+};
 
 use crate::flow::{Lane, Standing};
 use bytes::Bytes;

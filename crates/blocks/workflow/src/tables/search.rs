@@ -6,6 +6,7 @@ use outrigger_keyspace::Table;
 pub(crate) const TERMS: Table<(String, u64, u64, String), Mark> = Table::new(0x0620);
 pub(crate) const FAILURES: Table<(String, u64, String), Failed> = Table::new(0x0621);
 pub(crate) const SEARCH_INDEX: Table<(String,), IndexState> = Table::new(0x0622);
+pub(crate) const RETAGGED: Table<(String, String), Retagged> = Table::new(0x0623);
 
 /// A recent failure of an instance.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -31,4 +32,22 @@ pub(crate) enum IndexPhase {
     Outdated = 0,
     Building = 1,
     Complete = 2,
+}
+
+/// How far the existing instances of a workflow have been given the tags of its document.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Retagged {
+    /// A hash of the document's `tags`.
+    #[prost(fixed64, tag = "1")]
+    pub(crate) rules: u64,
+    /// The time of creation and the id after which instances are still to be examined.
+    #[prost(uint64, tag = "2")]
+    pub(crate) after_us: u64,
+    #[prost(string, tag = "3")]
+    pub(crate) after_id: String,
+    /// Until when new instances are examined too.
+    #[prost(uint64, tag = "4")]
+    pub(crate) until_us: u64,
+    #[prost(bool, tag = "5")]
+    pub(crate) is_done: bool,
 }

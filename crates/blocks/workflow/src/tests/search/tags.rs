@@ -60,3 +60,28 @@ async fn children_next_runs_reruns_and_starts_by_other_apps_get_tags() {
     run(&setup, &from_outside, "foreign", json!({"customer": "di"})).await;
     assert_eq!(of_customer(&shop, "di").await, "foreign");
 }
+
+#[tokio::test(start_paused = true)]
+async fn existing_instances_get_the_tags_of_a_new_document_and_go_on() {
+    let setup = Setup::new();
+    let shop = shop(&setup).await;
+    // More than one batch.
+    for number in 0..70 {
+        shop.start(start(&format!("a{number}"), "order", r#"{"customer": "ann"}"#)).await.unwrap();
+    }
+    run(&setup, &shop, "open", json!({"steps": ["wait packed"], "customer": "bob"})).await;
+    load_document(&shop);
+    setup.pass(15).await;
+    assert_eq!(of_customer(&shop, "ann").await.split(' ').count(), 70);
+    shop.raise("open", "packed", None).await.unwrap();
+    setup.pass(1).await;
+    let ended = json!({"status": ["completed"], "tags": {"customer": "bob"}});
+    assert_eq!(found(&shop, ended).await, "open");
+
+    // As if a process with the earlier document had started it.
+    shop.set_options([]);
+    run(&setup, &shop, "late", json!({"customer": "cy"})).await;
+    load_document(&shop);
+    setup.pass(15).await;
+    assert_eq!(of_customer(&shop, "cy").await, "late");
+}
