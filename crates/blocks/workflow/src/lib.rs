@@ -29,6 +29,7 @@
 //! | `search/` | filters, the search index, causes of failures, derived tags |
 //! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
 //! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
+//! | `signal.rs` | signal-with-start, and ids that are never reused |
 //! | `extension/`, `announcements.rs` | kinds of workflows whose worker is another block; events for the start and end of instances |
 //! | `api/`, `command/` | the routes and gRPC services; the command `workflow` |
 //!
@@ -74,6 +75,7 @@ pub mod restored;
 mod row_owners;
 mod runner;
 mod search;
+mod signal;
 mod stuck;
 mod tables;
 #[cfg(test)]

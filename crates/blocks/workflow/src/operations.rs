@@ -64,6 +64,11 @@ impl Workflows {
         mut start: Start,
         receipt: Option<Receipt>,
     ) -> Result<String, WorkflowError> {
+        self.engine_for(&mut start).await?.create(start, receipt, None).await
+    }
+
+    /// The engine that is to run `start`, which is adapted to it. Fails if another engine has the id.
+    pub(crate) async fn engine_for(&self, start: &mut Start) -> Result<&Self, WorkflowError> {
         let mut engine = self;
         if let Some((definer, version)) = self.definer(&start.name).await? {
             start.version = Some(version);
@@ -72,16 +77,18 @@ impl Workflows {
         }
         for other in self.engines_in_use() {
             if other.app() != engine.app() && Box::pin(other.has(&start.id)).await? {
-                return Err(WorkflowError::Exists(start.id));
+                return Err(WorkflowError::Exists(start.id.clone()));
             }
         }
-        engine.create(start, receipt).await
+        Ok(engine)
     }
 
-    async fn create(
+    /// Creates an instance in this engine. Its first turn is given the event `raised`.
+    pub(crate) async fn create(
         &self,
         start: Start,
         receipt: Option<Receipt>,
+        raised: Option<pb::EventRaisedEvent>,
     ) -> Result<String, WorkflowError> {
         let hub = &self.0;
         let id = if start.id.is_empty() { hub.new_id() } else { start.id };
@@ -117,10 +124,18 @@ impl Workflows {
             // Other processes have all the slots.
             hub.ownership.is_assigned.send_replace(true);
         }
+        let raised =
+            raised.map(|it| Box::new(unnumbered_event(hub.now_us(), EventType::EventRaised(it))));
         let (response, created) = oneshot::channel();
         hub.signal(
             &id,
-            Signal::Start(StartRequest { event, is_unique: start.is_unique, receipt, response }),
+            Signal::Start(StartRequest {
+                event,
+                raised,
+                is_unique: start.is_unique,
+                receipt,
+                response,
+            }),
         );
         match created.await {
             Ok(created) => created.map(|()| id),

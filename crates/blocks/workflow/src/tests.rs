@@ -17,6 +17,7 @@ mod recorded;
 mod restored;
 mod scripted;
 mod search;
+mod signals;
 mod stuck;
 mod versions;
 

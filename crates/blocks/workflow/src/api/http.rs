@@ -18,7 +18,7 @@ use crate::{Rerun, Start, Stuck, Until, api::codes};
 use outrigger_kernel::Wall;
 use outrigger_server::{
     clock::rfc3339,
-    errors::Fault,
+    errors::{Fault, malformed},
     http::{
         Exchange, Operation, Request,
         answer::{Empty, Json},
@@ -117,18 +117,28 @@ fn is_true(switch: &Parameter<bool>) -> bool {
     switch.get() == Some("true")
 }
 
+/// The start of the workflow `name` that `query` asks for, without an input.
+pub(super) fn start_of(name: &str, query: &StartQuery) -> Result<Start, Fault> {
+    let is_unique = match query.reuse_id.get().map(str::to_ascii_lowercase).as_deref() {
+        None | Some("true") => false,
+        Some("false") => true,
+        Some(other) => return Err(malformed(&format!("reuseId is true or false, not {other:?}"))),
+    };
+    Ok(Start {
+        id: query.id.get().unwrap_or_default().to_owned(),
+        name: name.to_owned(),
+        tags: query.tags.0.clone(),
+        is_unique,
+        ..Start::default()
+    })
+}
+
 async fn start(
     x: &Exchange<'_>,
     request: Request<'_, StartWorkflow>,
 ) -> Result<Json<StartedWorkflow, 202>, Fault> {
     let ([_, name], query) = (request.path()?, request.query());
-    let start = Start {
-        id: query.id.get().unwrap_or_default().to_owned(),
-        name: name.into_owned(),
-        input: text(request.bytes().await?)?,
-        tags: query.tags.0,
-        ..Start::default()
-    };
+    let start = Start { input: text(request.bytes().await?)?, ..start_of(&name, &query)? };
     let workflows = find(x.host, query.app_id.get())?;
     let id = start_once((x.host, x.trace), &workflows, RequestKey::of_http(x)?, start).await?;
     Ok(Json(StartedWorkflow { id }))

@@ -10,6 +10,7 @@ mod operation;
 pub mod parameters;
 pub(crate) mod problems;
 pub mod search;
+pub mod signal;
 mod tasks;
 mod timeline;
 mod waits;
@@ -21,5 +22,5 @@ pub use operation::{fault, find, start_once, status};
 use outrigger_server::{grpc::Rpc, http::route::Route};
 
 pub(crate) static ROUTES: &[&[Route]] =
-    &[search::ROUTES, queues::ROUTES, crate::check::api::ROUTES, http::ROUTES, http::OTHER_POSTS];
+    &[search::ROUTES, queues::ROUTES, crate::check::api::ROUTES, http::ROUTES, signal::ROUTES, http::OTHER_POSTS];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS, tasks::RPCS];

@@ -4,6 +4,7 @@ use super::observer::{Span, Step, Telemetry, below, start_trace};
 use crate::{Found, Instance, Start, WorkflowError, Workflows, api::codes, metrics};
 use http::StatusCode;
 use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_proto::workflows::EventRaisedEvent;
 use outrigger_server::{
     Host,
     errors::{Entry, Fault},
@@ -53,18 +54,29 @@ pub async fn start_once(
     (host, request): (&Host, &Trace),
     workflows: &Workflows,
     key: Option<Box<RequestKey>>,
-    mut start: Start,
+    start: Start,
+) -> Result<String, Fault> {
+    start_or_signal((host, request), workflows, key, (start, None)).await
+}
+
+/// Like [`start_once`]. With an event, it is a signal-with-start.
+pub(super) async fn start_or_signal(
+    (host, request): (&Host, &Trace),
+    workflows: &Workflows,
+    key: Option<Box<RequestKey>>,
+    (mut start, raised): (Start, Option<EventRaisedEvent>),
 ) -> Result<String, Fault> {
     let receipt = &OnceLock::new();
     let Some(key) = key else {
-        return start_instance(host, request, workflows, start, receipt).await;
+        return start_instance(host, request, workflows, (start, raised), receipt).await;
     };
     if start.id.is_empty() {
         start.id = workflows.0.new_id();
     }
     let result = (start.id.clone(), Deadline::after(&*host.world, host.settings.request_timeout));
-    let starting =
-        async { start_instance(host, request, workflows, start, receipt).await.map(drop) };
+    let starting = async {
+        start_instance(host, request, workflows, (start, raised), receipt).await.map(drop)
+    };
     let commit = (Some(&workflows.0.space), receipt);
     Box::pin(key.once(commit, result, Box::new(|_| Box::pin(starting)))).await
 }
@@ -74,15 +86,20 @@ async fn start_instance(
     host: &Host,
     request: &Trace,
     workflows: &Workflows,
-    mut start: Start,
+    (mut start, raised): (Start, Option<EventRaisedEvent>),
     receipt: &OnceLock<Receipt>,
 ) -> Result<String, Fault> {
     let (began, trace) = (host.world.mono(), start_trace(host, request, start.trace.as_ref()));
     start.trace = Some(below(&*host.world, trace.context, trace.state_text().map(str::to_owned)));
     let (name, version, id) = (start.name.clone(), start.version.clone(), start.id.clone());
-    let started =
-        counted(host, &codes::WORKFLOW_START, workflows.start_with(start, receipt.get().cloned()))
-            .await;
+    let receipt = receipt.get().cloned();
+    let started = match raised {
+        None => counted(host, &codes::WORKFLOW_START, workflows.start_with(start, receipt)).await,
+        Some(raised) => {
+            let signalling = Box::pin(workflows.signal_with(start, raised, receipt));
+            counted(host, &codes::WORKFLOW_RAISE, signalling).await
+        }
+    };
     if trace.context.sampled {
         let span = Span {
             step: Step::Start,

@@ -5,14 +5,15 @@ mod purge;
 mod queues;
 mod retries;
 mod search;
+mod start;
 
 use crate::api::{
     http::{
         GetWorkflow, GetWorkflowHistory, PauseWorkflow, RaiseEventWorkflow, RerunWorkflow,
-        ResumeWorkflow, StartWorkflow, TerminateWorkflow,
+        ResumeWorkflow, TerminateWorkflow,
     },
     messages::{RerunBody, StartedWorkflow},
-    parameters::{StartQuery, StatusQuery, SuspendQuery, Tags},
+    parameters::{StatusQuery, SuspendQuery, Tags},
 };
 use outrigger_command::{
     Context, Outcome, ProgramName,
@@ -100,23 +101,8 @@ enum WorkflowCommand {
         client_args: ClientArgs,
     },
     Queues(queues::QueuesArgs),
-    /// Start an instance.
     #[command(alias = "run")]
-    Start {
-        /// The workflow.
-        name: String,
-        /// The input: JSON, `@file` or `-`.
-        #[arg(long, short = 'x', value_name = "JSON")]
-        input: Option<String>,
-        /// The id of the instance [default: generated].
-        #[arg(long, short = 'i', alias = "instance-id", value_name = "ID")]
-        id: Option<String>,
-        /// A tag by which `list` finds it.
-        #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
-        tags: Vec<(String, String)>,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
+    Start(start::StartArgs),
     /// Send an event to an instance.
     #[command(alias = "raise-event")]
     Raise {
@@ -221,14 +207,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
                 format => output::rows(format, &EVENTS, &history.events),
             }
         }
-        WorkflowCommand::Start { name, input, id, tags, client_args } => {
-            let query = StartQuery { id: id.into(), tags: by_name(&tags), ..StartQuery::default() };
-            let given = input.as_deref().map(data).transpose()?.unwrap_or_default();
-            let client = client_args.runtime.client(&context)?;
-            let call =
-                StartWorkflow::call(&client, [COMPONENT, &name]).query(&query).content(given);
-            print_started(client_args.output.format(), &call.send(&what(&name)).await?);
-        }
+        WorkflowCommand::Start(args) => start::run(args, &context).await?,
         WorkflowCommand::Rerun { id, from, new_id, input, client_args } => {
             let from = from.or((context.name == ProgramName::Dapr).then_some(0));
             let from =

@@ -111,6 +111,9 @@ impl Runner {
         }
         let deleted = cleared.iter().map(|timer| Write::Delete { key: self.keys.timer(*timer) });
         commit.writes.extend(deleted.chain(timers.iter().map(|it| self.keys.timer_write(*it))));
+        if is_first || record.has_ended() {
+            record.keeps_id = self.hub.keeps_id(&record);
+        }
         let was_noted = self.record().is_some_and(|it| it.custom_status.is_some());
         commit.writes.extend(self.hub.extension_writes(&self.keys, was_noted, &mut record));
         commit.writes.extend(self.hub.announce(&self.keys.instance, &mut record, is_first));

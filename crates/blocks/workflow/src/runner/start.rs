@@ -28,6 +28,8 @@ use tokio::sync::oneshot;
 /// A client's request to start an instance.
 pub(crate) struct StartRequest {
     pub(crate) event: HistoryEvent,
+    /// The event of a signal-with-start.
+    pub(crate) raised: Option<Box<HistoryEvent>>,
     /// Whether to reject the id even if the instance that has it has ended.
     pub(crate) is_unique: bool,
     /// The request's idempotency key, which the first commit stores.
@@ -143,8 +145,10 @@ impl Runner {
             self.inherit(start.heritage);
         } else if let Some(request) = self.start_requests.pop_front() {
             let is_repeated = request.receipt.as_ref().is_some_and(Receipt::is_taken);
+            let is_unique =
+                request.is_unique || self.record().is_some_and(|it| self.hub.keeps_id(it));
             let allowed = match replaced {
-                _ if !is_free || exists && request.is_unique || is_repeated => {
+                _ if !is_free || exists && is_unique || is_repeated => {
                     Err(WorkflowError::Exists(self.keys.instance.clone()))
                 }
                 Some(name) => self.hub.authorize(Action::Schedule, Subject::Named(&name)).await,
@@ -190,12 +194,16 @@ impl Runner {
         // The first turn may run in a process that has other documents.
         self.hub.add_destination(&mut record);
         self.hub.derive_tags(&mut record, std::slice::from_ref(&event));
+        let raised = client.as_ref().and_then(|it| it.raised.as_deref().cloned());
+        record.takes_signals = raised.is_some();
         let known = self.loaded.take();
         cleanup.extend(known.iter().flat_map(|known| self.keys.cleanup_writes(&known.record)));
         let unstored = Some(Unstored { cleanup, row });
         self.creating = Some(Creating { client, unstored });
-        let (indexed, events) =
-            (known.and_then(|it| it.indexed), Events::beginning_with(vec![event]));
+        let (indexed, events) = (
+            known.and_then(|it| it.indexed),
+            Events::beginning_with([event].into_iter().chain(raised).collect()),
+        );
         self.loaded = Some(Loaded { record, indexed, is_needed: false, events: Some(events) });
     }
 

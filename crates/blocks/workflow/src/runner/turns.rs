@@ -19,7 +19,9 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::StoreFault;
-use outrigger_proto::workflows::{HistoryEvent, StalledReason, TaskRouter};
+use outrigger_proto::workflows::{
+    HistoryEvent, StalledReason, TaskRouter, history_event::EventType,
+};
 use outrigger_work::planted::Bug;
 use prost::Message;
 use std::{future::pending, pin::pin, sync::Arc, time::Duration};
@@ -134,6 +136,12 @@ impl Runner {
             }
         }
         let last = self.inbox.events.last().filter(|_| self.inbox.has_backlog);
+        // An instance that takes signals gets them before its timers: code that ends at a timeout would not look at them afterwards.
+        let takes_signals = record.takes_signals;
+        let is_signal = |event: &HistoryEvent| {
+            takes_signals && matches!(event.event_type, Some(EventType::EventRaised(_)))
+        };
+        let time = |event: &HistoryEvent| if is_signal(event) { 0 } else { time(event) };
         let fired = record.fire(last.map_or(now_us, |last| time(&last.event)));
         let mut timers = fired.iter().peekable();
         for event in new {
@@ -187,10 +195,13 @@ impl Runner {
                 return Ok(());
             }
         };
-        let commit = self.consume(consumed.0);
+        let mut commit = self.consume(consumed.0);
         let rows = commit.rows.clone();
         let mut turn = self.with_context(|it| conclude(it, record.clone(), events, response));
         turn.cleared.extend(&fired);
+        if self.overlooks_signals(&turn, &mut commit) {
+            return Ok(());
+        }
         let mut saved = self.save(turn, &encoded, commit).await;
         if let Err(StoreFault::Refused(error)) = saved {
             // The store would refuse every retry, so the workflow fails.
@@ -210,6 +221,18 @@ impl Runner {
             self.retries = true;
         }
         Ok(())
+    }
+
+    /// Keeps an instance that takes signals from ending with events in its inbox. Returns whether some have been read during `turn`,
+    /// which is then run again. `commit` fails on any others.
+    fn overlooks_signals(&mut self, turn: &Turn, commit: &mut Commit) -> bool {
+        commit.has_read_inbox |= turn.record.takes_signals && turn.record.has_ended();
+        let has_events = commit.has_read_inbox && !self.inbox.events.is_empty();
+        if has_events {
+            self.invalidate();
+            self.retries = true;
+        }
+        has_events
     }
 
     /// The commit that deletes the first `count` events of the inbox.

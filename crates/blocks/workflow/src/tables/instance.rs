@@ -141,6 +141,12 @@ pub struct Instance {
     /// The names of those `tags` that were derived from the input.
     #[prost(string, repeated, tag = "41")]
     pub derived_tags: Vec<String>,
+    /// Whether it has got an event by signal-with-start. Then it ends only after its code has been given all its events.
+    #[prost(bool, tag = "60")]
+    pub takes_signals: bool,
+    /// Whether its workflow had `reuseIds: false` at its first or its last turn. It is for the processes of other apps.
+    #[prost(bool, tag = "61")]
+    pub keeps_id: bool,
 }
 
 /// An activity whose failures are no longer in the history, since the workflow has continued as new.
