@@ -175,3 +175,27 @@ fn jobs_and_cron_bindings_move_to_the_instance_whose_app_is_up() -> Result<()> {
     drop((second_app.wait_for("/job/a", 2), second_app.wait_for("/on%20time", 3)));
     Ok(())
 }
+
+#[test]
+fn a_paused_job_is_backfilled_and_each_call_names_its_time() -> Result<()> {
+    let app = App::start(|_| Reply::status(200))?;
+    let node = Start::sidecar("shop").app_port(app.port).ready()?;
+    let job = |arguments: &[&str]| stdout_of(&node, &[&["job"], arguments].concat());
+    job(&["add", "eu/report", "--schedule", "CRON_TZ=Asia/Tokyo 0 0 29 2 *", "--missed", "1h"])?;
+    job(&["pause", "eu/report"])?;
+    ensure!(job(&["list"])?.contains("paused"));
+    job(&["backfill", "eu/report", "--since", "2020-02-29", "--until", "2024-02-29"])?;
+    eventually("the backfill", || {
+        job(&["show", "eu/report"]).ok().filter(|it| it.contains("done"))
+    });
+    let calls = app.seen();
+    let times = Vec::from_iter(calls.iter().filter_map(|it| it.header("outrigger-job-time")));
+    assert_eq!(times, ["2020-02-28T15:00:00Z", "2024-02-28T15:00:00Z"]);
+    ensure!(
+        job(&["backfill", "eu/report", "--since", "2021-01-01", "--until", "2021-12-31"]).is_err()
+    );
+    job(&["resume", "eu/report"])?;
+    let shown: Value = serde_json::from_str(&job(&["show", "eu/report", "--json"])?)?;
+    ensure!(shown["missed"] == "3600s" && shown["nextTimes"][0] == shown["nextTime"], "{shown}");
+    Ok(())
+}

@@ -3,6 +3,7 @@
 mod changes;
 mod flow;
 mod outcomes;
+mod schedules;
 
 use anyhow::{Result, ensure};
 use outrigger_tests::{

@@ -26,6 +26,11 @@ metadata: {name: calls}
 spec:
   policies: {circuitBreakers: {shop: {trip: consecutiveFailures > 5}}}
   targets: {apps: {shop: {circuitBreaker: shop}}}";
+const SCHEDULE: &str = "apiVersion: outrigger.dev/v1
+kind: Workflow
+metadata: {name: yearly}
+scopes: [shop]
+spec: {triggers: [{schedule: '@yearly'}]}";
 /// How many the first section starts.
 const SAGAS: usize = 5;
 /// How long a stream is read.
@@ -91,6 +96,7 @@ impl Side {
         let peers = format!("us=127.0.0.1:{}", ports::free());
         let files = [
             POLICY.to_owned(),
+            SCHEDULE.to_owned(),
             component("sharded", "state.sharded", "v1", &[("shards", "embedded:a, embedded:b")]),
             component(
                 "site",

@@ -6,9 +6,9 @@
 use crate::{
     operations::Jobs,
     progress::CallFailure,
-    tables::{Claim, DUE, Due, FAILED, JOBS, Job, RUNNING},
+    tables::{Claim, DUE, Due, FAILED, JOBS, Job, Missed, RUNNING, Steering},
 };
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, future::try_join, stream};
 use outrigger_coordination::{Fence, Sessions};
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Level, StoreFault, TransactError, Tx};
@@ -64,7 +64,7 @@ impl Jobs {
                     _ if !may_claim => None,
                     Some(mut job) if job.timer_ms() == *time_ms => {
                         job.run.take_if(|_| is_first && Bug::ForgetJobAttempts.is_planted());
-                        let due = self.change(&tx, name, job, |job| job.when_due(claim));
+                        let due = self.when_due(&tx, name, job, claim).await?;
                         if due.as_ref().is_none_or(|job| job.claim.is_none()) {
                             tracing::warn!(
                                 app = self.app,
@@ -85,6 +85,22 @@ impl Jobs {
             Ok::<_, Failed>((is_owner || !claimed.is_empty()).then_some(claimed))
         };
         Ok(self.space.transact(self.deadline(), body).await.map_err(Failed::into_error)?.0)
+    }
+
+    /// Stores and returns what becomes of a job that is due.
+    async fn when_due(
+        &self,
+        tx: &Tx,
+        name: &str,
+        job: Job,
+        claim: &Claim,
+    ) -> Result<Option<Job>, Failed> {
+        // The steering matters only if the job may have a window, or is not called. That saves most claims a read.
+        let is_steered = job.missed() == Missed::All
+            || job.is_skipped(claim.since_ms)
+            || job.has_expired(claim.since_ms);
+        let stored = if is_steered { self.steering(tx, name).await? } else { Steering::default() };
+        Ok(self.steer(tx, name, (job, &stored), |job, steering| steering.when_due(job, claim)).0)
     }
 
     /// Checks that the call of a claimed job may still start, and returns the time. If the store does not tell, it may
@@ -160,10 +176,12 @@ impl Jobs {
         let is_called =
             |job: &Job| job.claim.as_ref() == Some(claim) || Bug::FinishReplacedJob.is_planted();
         let body = async |tx: Tx| {
-            if let Some(job) = self.read(&tx, name).await?.filter(is_called) {
+            let (job, stored) = try_join(self.read(&tx, name), self.steering(&tx, name)).await?;
+            if let Some(job) = job.filter(is_called) {
                 let failed = job.last_call(result, now).filter(|last| last.failure.is_some());
-                let next =
-                    self.change(&tx, name, job, |job| job.after_attempt(result, (started, now)));
+                let (next, _) = self.steer(&tx, name, (job, &stored), |job, steering| {
+                    steering.after_attempt(job, result, (started, now))
+                });
                 if let (None, Some(last)) = (next, failed) {
                     tx.put(&FAILED, &self.key(name), &last, Some(now.plus(FAILURE_KEPT)));
                 }
@@ -194,7 +212,8 @@ impl Jobs {
             }
             match self.read(&tx, name).await?.filter(|job| job.claim.is_some()) {
                 Some(job) if job.claim.as_ref() == Some(claim) => {
-                    self.change(&tx, name, job, |job| Some(job.interrupted()));
+                    let stored = self.steering(&tx, name).await?;
+                    self.steer(&tx, name, (job, &stored), |job, _| Some(job.interrupted()));
                 }
                 Some(_) => {}
                 None => tx.delete(&DUE, &(self.app.clone(), RUNNING, name.to_owned())),
@@ -213,7 +232,7 @@ impl Jobs {
     }
 
     /// Replaces a job with what `step` makes of it, and returns that.
-    fn change(
+    pub(crate) fn change(
         &self,
         tx: &Tx,
         name: &str,

@@ -11,6 +11,8 @@
 //! | `tables.rs` | the stored tables and records |
 //! | `operations.rs` | [`Jobs`]: adding, reading and removing jobs |
 //! | `progress.rs` | what becomes of a job when it is due, and after a call: pure |
+//! | `timetable/` | which times of a schedule are run, also for the schedules of workflows: pure |
+//! | `steering.rs`, `orders.rs` | what pauses, requested runs and backfills make of a job: pure; and storing that |
 //! | `claims.rs` | the commits that claim jobs and end claims |
 //! | `runner.rs` | [`Jobs::run`]: owning the jobs while the app is there, and calling it |
 //!
@@ -26,14 +28,18 @@ mod claims;
 mod command;
 mod metrics;
 mod operations;
+mod orders;
 mod progress;
 mod repair;
 mod runner;
+mod steering;
 mod tables;
 #[cfg(test)]
 mod tests;
+pub mod timetable;
 
 pub use block::JobsBlock;
+pub use command::BackfillArgs;
 pub use operations::{JobError, JobPage, Jobs, NewJob};
 pub use progress::{CallFailure, MISSED_AFTER_MS};
 pub use runner::{Confirm, Handler};

@@ -1,6 +1,8 @@
 //! Adding, reading and removing jobs.
 
-use crate::tables::{DUE, Due, FAILED, FailurePolicy, JOBS, Job, Missed, RUNNING, WrittenTimes};
+use crate::tables::{
+    DUE, Due, FAILED, FailurePolicy, JOBS, Job, Missed, RUNNING, STEERING, Steering, WrittenTimes,
+};
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::spellings::Schedule;
@@ -98,7 +100,7 @@ impl<T: Into<StoreFault>> From<T> for JobError {
     }
 }
 
-fn check(name: &str) -> Result<(), JobError> {
+pub(crate) fn check(name: &str) -> Result<(), JobError> {
     let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len());
     if is_valid { Ok(()) } else { Err(JobError::Name(name.len())) }
 }
@@ -202,18 +204,37 @@ impl Jobs {
         new: NewJob,
         overwrite: bool,
     ) -> Result<(), JobError> {
+        self.add_within(now, name, (new, None), overwrite).await
+    }
+
+    /// Like [`Jobs::add_as_of`], with the window in which a job with [`Missed::All`] catches up.
+    pub(crate) async fn add_within(
+        &self,
+        now: Wall,
+        name: &str,
+        (new, window): (NewJob, Option<Duration>),
+        overwrite: bool,
+    ) -> Result<(), JobError> {
         check(name.trim())?;
         check(name)?;
         let job = Job::planned(new, now)?;
+        let window_ms = window.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
         let body = async |tx: Tx| {
+            let mut steering = Steering { window_ms, ..Steering::default() };
             if let Some((known, _)) = tx.get(&JOBS, &self.key(name)).await? {
                 if !overwrite {
                     return Err(TransactError::Refused(JobError::Exists(name.to_owned())));
                 }
                 self.remove(&tx, name, &known);
+                // Apps overwrite their jobs when they start, and a deploy must not end an operator's pause.
+                steering.controls = self.steering(&tx, name).await?.controls;
             }
             tx.delete(&FAILED, &self.key(name));
-            self.put(&tx, name, &job);
+            match steering.settle(job.clone(), now) {
+                Some(job) => self.put(&tx, name, &job),
+                None => steering = Steering::default(),
+            }
+            self.put_steering(&tx, name, &steering);
             Ok(())
         };
         self.space.transact(self.deadline(), body).await.map_err(TransactError::into_error)?;
@@ -270,6 +291,7 @@ impl Jobs {
                 return Ok(false);
             };
             self.remove(&tx, name, &job);
+            tx.delete(&STEERING, &self.key(name));
             Ok::<_, TransactError<JobError>>(true)
         };
         let deleted = self.space.transact(self.deadline(), body).await;

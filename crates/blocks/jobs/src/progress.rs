@@ -1,6 +1,9 @@
 //! What becomes of a job when it is due, and after a call. A result of `None` means that the job has ended.
 
-use crate::tables::{Claim, Job, LastCall, Missed, RUNNING, Run};
+use crate::{
+    tables::{Claim, Job, LastCall, Missed, NEVER, RUNNING, Run},
+    timetable::CatchUp,
+};
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings::Schedule;
 use outrigger_work::planted::Bug;
@@ -40,7 +43,20 @@ impl Job {
             None => self.next_ms,
             Some(_) => self.next_run(self.current_run(), self.called.saturating_add(1))?,
         };
-        self.lasts_until(next_ms).then_some(Wall(next_ms))
+        (self.lasts_until(next_ms) && next_ms != NEVER).then_some(Wall(next_ms))
+    }
+
+    /// The time that its next or current call is for. Retries keep it.
+    pub(crate) fn scheduled_time(&self) -> Wall {
+        Wall(self.current_run().due_ms)
+    }
+
+    fn catch_up(&self) -> CatchUp {
+        match self.missed() {
+            Missed::Once => CatchUp::Once,
+            Missed::All => CatchUp::All,
+            Missed::None => CatchUp::Never,
+        }
     }
 
     /// The time of its row in the table of timers.
@@ -75,8 +91,7 @@ impl Job {
 
     /// Whether a call at `now_ms` would be too late for the job's policy.
     pub(crate) fn is_skipped(&self, now_ms: u64) -> bool {
-        let is_missed = self.run.is_none() && now_ms.saturating_sub(self.next_ms) > MISSED_AFTER_MS;
-        is_missed && self.missed() == Missed::None
+        self.run.is_none() && self.catch_up().too_late(Wall(self.next_ms), Wall(now_ms)).is_some()
     }
 
     /// The job after the process that called it has vanished. The call is repeated, and counts as no failure.
@@ -147,14 +162,14 @@ impl Job {
         if self.repeats > 0 && called >= self.repeats {
             return None;
         }
-        let covered = if self.missed() == Missed::All { run.due_ms } else { run.started_ms };
         let schedule = Schedule::parse(&self.schedule).ok()?;
-        let Wall(next_ms) = schedule.following(Wall(run.due_ms), Wall(covered))?;
+        let Wall(next_ms) =
+            self.catch_up().following(&schedule, Wall(run.due_ms), Wall(run.started_ms))?;
         let is_dropped = Bug::DropLastJobCall.is_planted() && next_ms == self.ends_ms;
         (self.lasts_until(next_ms) && !is_dropped).then_some(next_ms)
     }
 
-    fn lasts_until(&self, time_ms: u64) -> bool {
+    pub(crate) fn lasts_until(&self, time_ms: u64) -> bool {
         self.ends_ms == 0 || time_ms <= self.ends_ms
     }
 }

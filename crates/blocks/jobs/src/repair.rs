@@ -1,6 +1,6 @@
 //! Jobs whose next time was computed by a clock that was ahead.
 
-use crate::tables::{Job, Missed, Run};
+use crate::tables::{Job, Missed, NEVER, Run};
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings::{self, Schedule};
 
@@ -13,6 +13,10 @@ impl Job {
     /// Whether it was called or created after `latest`.
     #[must_use]
     pub fn was_timed_after(&self, latest: Wall) -> bool {
+        if self.next_ms == NEVER {
+            // A new time would end its pause.
+            return false;
+        }
         self.ran_after(latest)
             || self.first_time_from(latest).is_some_and(|first| self.next_ms > first.0)
     }

@@ -6,15 +6,20 @@
 //! | `0x0700` | app, job | [`Job`] |
 //! | `0x0701` | app, time, job | [`Due`]: the job is due then; at the time [`RUNNING`], it is being called |
 //! | `0x0702` | app, job | [`LastCall`]: the job has ended with this failure; expires |
+//! | `0x0703` | app, job | [`Steering`]: only for a job that has a window, or that an operator has given an order |
 
+use crate::timetable::Controls;
 use outrigger_keyspace::Table;
 
 pub(crate) const JOBS: Table<(String, String), Job> = Table::new(0x0700);
 pub(crate) const DUE: Table<(String, u64, String), Due> = Table::new(0x0701);
 pub(crate) const FAILED: Table<(String, String), LastCall> = Table::new(0x0702);
+pub(crate) const STEERING: Table<(String, String), Steering> = Table::new(0x0703);
 
 /// The time in [`DUE`] of a job that is being called. It never comes.
 pub(crate) const RUNNING: u64 = u64::MAX;
+/// The next time of a paused job. It never comes either.
+pub(crate) const NEVER: u64 = RUNNING - 1;
 
 /// A stored job. Times are milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -150,4 +155,29 @@ pub(crate) struct Due {
     /// A copy of the job's claim.
     #[prost(message, optional, tag = "1")]
     pub(crate) claim: Option<Claim>,
+}
+
+/// What decides on the calls of a job besides its record; see [`crate::steering`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Steering {
+    #[prost(message, required, tag = "1")]
+    pub(crate) controls: Controls,
+    /// For a job with [`Missed::All`]: how late a call may be.
+    #[prost(uint64, optional, tag = "2")]
+    pub(crate) window_ms: Option<u64>,
+    /// The job's own position, while it is paused or makes an extra call.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) parked: Option<Position>,
+    /// The time that the extra call is for.
+    #[prost(uint64, optional, tag = "4")]
+    pub(crate) extra_ms: Option<u64>,
+}
+
+/// The fields of a [`Job`] that say what it does next.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Position {
+    #[prost(uint64, tag = "1")]
+    pub(crate) next_ms: u64,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) run: Option<Run>,
 }

@@ -2,6 +2,7 @@
 
 mod problems;
 mod running;
+mod steering;
 
 use crate::{CallFailure, Confirm, FailurePolicy, Handler, Job, JobError, Jobs, Missed, NewJob};
 use outrigger_kernel::{BoxFuture, TaskHandle, Wall, World};
@@ -21,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 struct App {
     world: Arc<SimWorld>,
     calls: Mutex<Vec<(String, u64)>>,
+    /// The times that the calls were for, in seconds.
+    times: Mutex<Vec<u64>>,
     /// How many of the next calls fail, and whether permanently.
     fails: Mutex<(usize, bool)>,
     /// How many seconds a call takes.
@@ -36,7 +39,8 @@ impl App {
     fn new(world: &Arc<SimWorld>) -> Arc<Self> {
         let (calls, fails, takes, waits, calls_max, is_away) = Default::default();
         let (world, is_healthy) = (Arc::clone(world), watch::Sender::new(true));
-        Arc::new(Self { world, calls, fails, takes, waits, calls_max, is_away, is_healthy })
+        let times = Mutex::default();
+        Arc::new(Self { world, calls, times, fails, takes, waits, calls_max, is_away, is_healthy })
     }
 
     async fn until_healthy(&self, wanted: bool) {
@@ -48,7 +52,7 @@ impl Handler for App {
     fn call<'a>(
         &'a self,
         name: &'a str,
-        _: &'a Job,
+        job: &'a Job,
         confirm: Confirm<'a>,
     ) -> BoxFuture<'a, Result<(), CallFailure>> {
         Box::pin(async move {
@@ -60,6 +64,7 @@ impl Handler for App {
                 return Err(CallFailure::Away("refused".to_owned()));
             }
             self.calls.lock().unwrap().push((name.to_owned(), self.world.wall().0 / 1_000));
+            self.times.lock().unwrap().push(job.scheduled_time().0 / 1_000);
             let result = {
                 let (left, is_final) = &mut *self.fails.lock().unwrap();
                 let failure = if *is_final { CallFailure::Final } else { CallFailure::Failed };

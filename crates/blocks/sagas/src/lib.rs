@@ -17,6 +17,7 @@
 //! | `task.rs` | what an attempt is given, and how it can fail |
 //! | `engine.rs`, `tables.rs` | the stored definitions, and the worker |
 //! | `first_names.rs` | the name that the triggers of a renamed saga keep |
+//! | `ledger/` | which times of a schedule wait, are skipped or start an instance; pure |
 //! | `api/` | the real actions, triggers, replies, announcements and routes; the first three also for workflows in code |
 //!
 //! **Guarantees.** An instance keeps the definition that it has started with. All attempts at an action have one idempotency key, until
@@ -31,6 +32,7 @@ mod engine;
 mod facts;
 mod first_names;
 mod interrupted;
+mod ledger;
 mod restored;
 mod retries;
 mod tables;

@@ -12,7 +12,10 @@ const GROUPS: [(&str, &[&str]); 10] = [
     ),
     ("Commands for state and configuration", &["state", "shard", "site", "config", "flag"]),
     ("Commands for events", &["publish", "topic", "dead-letter", "stream", "schema"]),
-    ("Commands for long-running work", &["workflow", "saga", "job", "actor", "transaction"]),
+    (
+        "Commands for long-running work",
+        &["workflow", "saga", "schedule", "job", "actor", "transaction"],
+    ),
     ("Commands for coordination", &["lock", "elect", "group"]),
     (
         "Commands to observe and troubleshoot",

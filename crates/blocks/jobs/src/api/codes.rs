@@ -9,5 +9,9 @@ outrigger_server::catalogue! {
         "See with outrigger job list which jobs there are.";
     JOB_TOO_MANY = "ERR_JOB_LIST_TOO_LARGE", "", 413, ResourceExhausted,
         "List the jobs in pages over HTTP, or with outrigger job list.";
+    BACKFILL_RANGE = "ERR_BACKFILL_RANGE", "", 400, InvalidArgument,
+        "Name a range in the past that has 1 to 10,000 times of the schedule.";
+    BACKFILL_IN_PROGRESS = "ERR_BACKFILL_IN_PROGRESS", "", 409, FailedPrecondition,
+        "Wait until that backfill is done, or stop it with backfill --cancel.";
     JOB_SCHEDULE = "DAPR_SCHEDULER_SCHEDULE_JOB", "", 500, Internal, "";
 }

@@ -5,7 +5,7 @@
 //! | HTTP | `POST /job/{name}` with the data | 2xx; 404 is not retried |
 //! | gRPC | `OnJobEvent` | status OK; `NotFound` and `Unimplemented` are not retried |
 
-use super::data;
+use super::{controls::shown_time, data};
 use crate::{CallFailure, Confirm, Handler, Job, Jobs, metrics};
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header::CONTENT_TYPE};
 use http_body_util::BodyExt;
@@ -35,6 +35,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Extensions, metadata::MetadataMap};
+
+/// The header, or the gRPC metadata, with the time that a call is for. A backfill's calls differ in nothing else.
+const JOB_TIME: &str = "outrigger-job-time";
 
 /// Calls the app of `host` for its jobs, while it is healthy. After `stop`, returns when the calls in flight have ended.
 pub(crate) async fn run_jobs(
@@ -106,6 +109,9 @@ impl AppJobHandler {
     async fn send(&self, name: &str, job: &Job, trace: &Trace, due: Deadline) -> Attempt {
         let mut headers = HeaderMap::new();
         trace.write(&mut headers, self.host.telemetry.exports());
+        if let Ok(time) = HeaderValue::try_from(shown_time(job.scheduled_time())) {
+            headers.insert(JOB_TIME, time);
+        }
         if self.channel.protocol().is_grpc() {
             self.grpc(name, job, headers, due).await
         } else {

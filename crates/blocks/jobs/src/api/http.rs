@@ -5,7 +5,7 @@ use super::{
     messages::{JobBody, JobFailurePolicy, JobPage, JobResult, JobSelection, PolicyBody, ShownJob},
     operation::{fault, find, timed, written_times},
 };
-use crate::{FailurePolicy, Job, Missed, NewJob, WrittenTimes};
+use crate::{FailurePolicy, Job, Missed, NewJob, WrittenTimes, tables::Steering};
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings;
 use outrigger_server::{
@@ -18,6 +18,7 @@ use outrigger_server::{
     routes,
 };
 use serde_json::Value;
+use std::time::Duration;
 
 routes! {
     /// Adds a job. The app gets `POST /job/{name}` whenever it is due.
@@ -53,15 +54,7 @@ async fn add(x: &Exchange<'_>, request: Request<'_, ScheduleJob>) -> Result<Empt
         let message = "the job name in the body differs from the one in the path";
         return Err(Fault::new(&codes::JOB_NAME, message));
     }
-    let missed = match parsed.missed.as_deref().map(str::to_ascii_lowercase).as_deref() {
-        None => None,
-        Some("once") => Some(Missed::Once),
-        Some("all") => Some(Missed::All),
-        Some("none") => Some(Missed::None),
-        Some(other) => {
-            return Err(malformed(&format!("missed is once, all or none, not {other:?}")));
-        }
-    };
+    let (missed, window) = parsed.missed.as_deref().map(missed).transpose()?.unzip();
     let data = data::stored(parsed.content)
         .map_err(|error| malformed(&format!("could not read the job's data: {error}")))?;
     let now = x.host.world.wall();
@@ -74,10 +67,25 @@ async fn add(x: &Exchange<'_>, request: Request<'_, ScheduleJob>) -> Result<Empt
         missed,
         ..timed(now, WrittenTimes { due: parsed.due, ends: parsed.ends })?
     };
-    let added =
-        find(x.host)?.add_as_of(now, &name, new, parsed.overwrite.unwrap_or_default()).await;
+    let overwrite = parsed.overwrite.unwrap_or_default();
+    let added = find(x.host)?.add_within(now, &name, (new, window.flatten()), overwrite).await;
     added.map_err(|error| fault(&error))?;
     Ok(Empty)
+}
+
+/// Reads which missed calls are made up for, and the window for that.
+fn missed(given: &str) -> Result<(Missed, Option<Duration>), Fault> {
+    match &*given.to_ascii_lowercase() {
+        "once" => Ok((Missed::Once, None)),
+        "all" => Ok((Missed::All, None)),
+        "none" => Ok((Missed::None, None)),
+        other => match spellings::duration(other) {
+            Ok(window) if !window.is_zero() => Ok((Missed::All, Some(window))),
+            _ => Err(malformed(&format!(
+                "missed is once, all, none or a window such as 6h, not {other:?}"
+            ))),
+        },
+    }
 }
 
 /// A string without its quotes, or any other value as JSON.
@@ -109,7 +117,7 @@ pub fn failure_policy(given: PolicyBody<'_>) -> Result<FailurePolicy, Fault> {
     Ok(FailurePolicy { retries: count("maxRetries", constant.retries)?, pause_ms })
 }
 
-fn shown(name: &str, job: &Job) -> ShownJob {
+fn shown(name: &str, job: &Job, steering: &Steering) -> ShownJob {
     let failure_policy = match job.failure_policy.unwrap_or_default() {
         FailurePolicy { retries: Some(0), .. } => JobFailurePolicy::Drop {},
         FailurePolicy { retries, pause_ms } => JobFailurePolicy::Constant {
@@ -126,7 +134,11 @@ fn shown(name: &str, job: &Job) -> ShownJob {
     let WrittenTimes { due, ends } = written_times(job);
     let missed = match job.missed() {
         Missed::Once => None,
-        Missed::All => Some("all".to_owned()),
+        Missed::All => Some(
+            steering
+                .window()
+                .map_or_else(|| "all".to_owned(), |it| format!("{}s", it.as_secs_f64())),
+        ),
         Missed::None => Some("none".to_owned()),
     };
     ShownJob {
@@ -136,7 +148,7 @@ fn shown(name: &str, job: &Job) -> ShownJob {
         repeats: Some(job.repeats).filter(|count| *count > 0),
         ttl: ends,
         failure_policy,
-        next_time: job.next_time().map(rfc3339),
+        next_time: steering.next_time(job).map(rfc3339),
         running_since: job.claim.as_ref().map(|claim| rfc3339(Wall(claim.since_ms))),
         last_result,
         data: data::shown(job),
@@ -146,15 +158,21 @@ fn shown(name: &str, job: &Job) -> ShownJob {
 
 async fn get(x: &Exchange<'_>, request: Request<'_, GetJob>) -> Result<Json<ShownJob>, Fault> {
     let [name] = request.path()?;
-    let job = find(x.host)?.get(&name).await.map_err(|error| fault(&error))?;
-    Ok(Json(shown(&name, &job)))
+    let (job, steering) = find(x.host)?.get_steered(&name).await.map_err(|error| fault(&error))?;
+    Ok(Json(shown(&name, &job, &steering)))
 }
 
 async fn list(x: &Exchange<'_>, request: Request<'_, ListJobs>) -> Result<Json<JobPage>, Fault> {
     let JobSelection { prefix, after } = request.query();
     let listing = find(x.host)?.list(prefix.get().unwrap_or_default(), after.get());
     let page = listing.await.map_err(|error| fault(&error))?;
-    let jobs = page.jobs.iter().map(|(name, job)| shown(name, job)).collect();
+    let first = page.jobs.first().map_or("", |(name, _)| name.as_str());
+    let mut steerings = find(x.host)?.steerings(first).await.map_err(|error| fault(&error))?;
+    let jobs = page
+        .jobs
+        .iter()
+        .map(|(name, job)| shown(name, job, &steerings.remove(name).unwrap_or_default()))
+        .collect();
     Ok(Json(JobPage { jobs, next: page.next }))
 }
 

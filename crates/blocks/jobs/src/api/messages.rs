@@ -24,7 +24,7 @@ any_case! {
         overwrite: bool = "overwrite",
         /// What happens when a call fails.
         failure_policy: PolicyBody<'a> = "failurePolicy" | "failure_policy",
-        /// Which missed calls are made up for: `once`, `all` or `none`.
+        /// Which missed calls are made up for: `once`, `all`, `none`, or all within a window such as `6h`.
         missed: String = "missed",
     }
 }
@@ -91,7 +91,7 @@ pub struct ShownJob {
     pub last_result: Option<JobResult>,
     /// What the app is given; null if that is not JSON.
     pub data: Option<Box<RawValue>>,
-    /// Which missed calls are made up for: `all` or `none`. Absent for the default, `once`.
+    /// Which missed calls are made up for: `all`, `none`, or a window in seconds. Absent for the default, `once`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed: Option<String>,
 }

@@ -1,8 +1,13 @@
 //! `outrigger job`: calls of an app at set times.
 
+use super::BackfillArgs;
 use crate::api::{
     http::{DeleteJob, GetJob, ListJobs, ScheduleJob},
     messages::{JobBody, JobSelection, ShownJob},
+    schedules::{
+        BackfillJob, CancelJobBackfill, GetJobSchedule, JobPauseQuery, JobSchedule, ListPausedJobs,
+        PauseJob, ResumeJob, RunJob,
+    },
 };
 use outrigger_command::{
     Context, Outcome,
@@ -33,7 +38,7 @@ enum JobCommand {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Print one job with its data, next time and last result.
+    /// Print one job with its data, next times and last result.
     Show {
         /// The job.
         name: String,
@@ -56,7 +61,7 @@ enum JobCommand {
         /// The data passed to the app: JSON, `@file` or `-`.
         #[arg(long, value_name = "JSON")]
         data: Option<String>,
-        /// Which runs to catch up on that were missed while the app was down: once, all or none.
+        /// Which runs to catch up on that were missed while the app was down: once, all, none, or all within a window such as 6h.
         #[arg(long, value_name = "WORD", default_value = "once")]
         missed: String,
         /// Replace an existing job of this name.
@@ -72,6 +77,76 @@ enum JobCommand {
         #[command(flatten)]
         client_args: ClientArgs,
     },
+    #[command(flatten)]
+    Order(OrderCommand),
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum OrderCommand {
+    /// Skip the times of a job until it is resumed.
+    Pause {
+        /// A note for other operators.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        #[command(flatten)]
+        job: NamedJob,
+    },
+    /// Resume a paused job.
+    Resume(NamedJob),
+    /// Call a job once more, now.
+    Run(NamedJob),
+    /// Call a job for each of its times in a range. The header `Outrigger-Job-Time` has the time.
+    Backfill {
+        #[command(flatten)]
+        range: BackfillArgs,
+        #[command(flatten)]
+        job: NamedJob,
+    },
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct NamedJob {
+    /// The job.
+    name: String,
+    #[command(flatten)]
+    client_args: ClientArgs,
+}
+
+impl OrderCommand {
+    async fn give(self, context: &Context) -> Result<(), Failure> {
+        let (Self::Pause { job, .. }
+        | Self::Resume(job)
+        | Self::Run(job)
+        | Self::Backfill { job, .. }) = self.clone();
+        let client = job.client_args.runtime.client(context)?;
+        let name = job.name.as_str();
+        let what = format!("job {name}");
+        let (schedule, message): (JobSchedule, _) = match self {
+            Self::Pause { reason, .. } => {
+                let query = JobPauseQuery { reason: reason.into() };
+                let schedule = PauseJob::call(&client, [name]).query(&query).send(&what).await?;
+                (schedule, format!("{name} is paused"))
+            }
+            Self::Resume(_) => {
+                (ResumeJob::call(&client, [name]).send(&what).await?, format!("{name} goes on"))
+            }
+            Self::Run(_) => {
+                (RunJob::call(&client, [name]).send(&what).await?, format!("{name} is due now"))
+            }
+            Self::Backfill { range, .. } => {
+                let schedule = match range.body() {
+                    Some(body) => {
+                        BackfillJob::call(&client, [name]).json(&body).send(&what).await?
+                    }
+                    None => CancelJobBackfill::call(&client, [name]).send(&what).await?,
+                };
+                let message = schedule.controls.backfill_summary(name);
+                (schedule, message)
+            }
+        };
+        output::done(job.client_args.output.format(), &message, "name", &schedule);
+        Ok(())
+    }
 }
 
 const JOBS: [Column; 4] = [
@@ -96,17 +171,19 @@ pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<ShownJob>,
 }
 
 /// Prints jobs: as a table, or with all their fields.
-pub(super) fn print(format: OutputFormat, jobs: &[ShownJob]) {
+pub(super) fn print(format: OutputFormat, jobs: &[ShownJob], paused: &[String]) {
     match format {
-        OutputFormat::Table => {
-            output::rows(format, &JOBS, &jobs.iter().map(row).collect::<Vec<_>>())
-        }
+        OutputFormat::Table => output::rows(
+            format,
+            &JOBS,
+            &jobs.iter().map(|job| row(job, paused.contains(&job.name))).collect::<Vec<_>>(),
+        ),
         _ => output::rows(format, &JOBS, jobs),
     }
 }
 
 /// A job as a row of the table.
-fn row(job: &ShownJob) -> Value {
+fn row(job: &ShownJob, is_paused: bool) -> Value {
     // To the second.
     let time = |time: &str| format!("{}Z", time.get(..19).unwrap_or(time));
     let last = job.last_result.as_ref().map(|last| match &last.error {
@@ -114,21 +191,36 @@ fn row(job: &ShownJob) -> Value {
         None => format!("succeeded {}", time(&last.time)),
     });
     let running = job.running_since.as_ref().map(|_| "running".to_owned());
-    let next = running.or_else(|| job.next_time.as_deref().map(time));
+    let paused = is_paused.then(|| "paused".to_owned());
+    let next = running.or(paused).or_else(|| job.next_time.as_deref().map(time));
     json!({ "name": job.name, "next": next, "schedule": job.schedule, "last": last })
 }
 
 pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
     match args.subcommand {
         JobCommand::List { prefix, client_args } => {
-            let jobs = list(&client_args.runtime.client(&context)?, &prefix).await?;
-            print(client_args.output.format(), &jobs);
+            let client = client_args.runtime.client(&context)?;
+            let jobs = list(&client, &prefix).await?;
+            // A runtime of 0.4 lacks the route.
+            let paused = ListPausedJobs::call(&client, []).send("jobs").await;
+            print(
+                client_args.output.format(),
+                &jobs,
+                &paused.map(|it| it.paused).unwrap_or_default(),
+            );
         }
         JobCommand::Show { name, client_args } => {
             let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
             let job = GetJob::call(&client, [&name]).send(&what).await?;
-            output::detail(client_args.output.format(), "name", &Json::of(&job));
+            let mut shown = Json::of(&job);
+            // A runtime of 0.4 lacks the route.
+            if let Ok(schedule) = GetJobSchedule::call(&client, [&name]).send(&what).await {
+                shown = shown.with("nextTimes", Json::of(&schedule.next_times));
+                shown = shown.with("controls", Json::of(&schedule.controls));
+            }
+            output::detail(client_args.output.format(), "name", &shown);
         }
+        JobCommand::Order(order) => order.give(&context).await?,
         JobCommand::Add {
             name,
             schedule,

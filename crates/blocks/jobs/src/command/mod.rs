@@ -1,7 +1,10 @@
 //! The commands for jobs.
 
+mod controls;
 mod job;
 mod scheduler;
+
+pub use controls::BackfillArgs;
 
 use outrigger_command::{Commands, Context, Outcome};
 

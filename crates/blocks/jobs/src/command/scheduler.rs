@@ -93,7 +93,7 @@ pub(super) async fn run(args: SchedulerArgs, context: Context) -> Outcome {
             let has_jobs = matches!(&*filter, "all" | "app");
             let jobs = if has_jobs { all(Owner(None), &context).await? } else { Vec::new() };
             let jobs = jobs.into_iter().map(|(app, job)| named(&app, job));
-            job::print(output.format(), &jobs.collect::<Vec<_>>());
+            job::print(output.format(), &jobs.collect::<Vec<_>>(), &[]);
         }
         SchedulerCommand::Get { jobs, output } => {
             let mut found = Vec::new();
@@ -101,7 +101,7 @@ pub(super) async fn run(args: SchedulerArgs, context: Context) -> Outcome {
                 let (client, what) = (client(&app, &context)?, format!("job {name}"));
                 found.push(named(&app, GetJob::call(&client, [&name]).send(&what).await?));
             }
-            job::print(output.format(), &found);
+            job::print(output.format(), &found, &[]);
         }
         SchedulerCommand::Delete { jobs } => {
             for (app, name) in jobs {

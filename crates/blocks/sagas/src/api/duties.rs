@@ -7,7 +7,7 @@ use crate::{Sagas, tables::Names};
 use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::Space;
-use outrigger_resources::saga::{TopicName, Trigger};
+use outrigger_resources::saga::{SchedulePolicy, TopicName, Trigger};
 use outrigger_server::{
     Host,
     calls::presence,
@@ -35,6 +35,8 @@ pub(super) enum Duty {
         suffix: String,
         trigger: Box<Trigger>,
         reads_history: bool,
+        /// The default, unless it is a schedule.
+        policy: SchedulePolicy,
     },
     Replies(TopicName),
 }
@@ -142,12 +144,15 @@ impl Duties {
         }));
         let mut duties: Vec<_> = replies.into_iter().map(Duty::Replies).collect();
         for document in documents {
+            let policies = document.options().schedules;
             duties.extend(document.triggers.iter().enumerate().map(|(index, (own, trigger))| {
+                let is_schedule = matches!(trigger, Trigger::Schedule { .. });
                 Duty::Trigger {
                     name: document.head.name.clone(),
                     suffix: trigger_suffix(own),
                     trigger: trigger.clone().into(),
                     reads_history: document.reads_history(index),
+                    policy: policies.get(own).copied().filter(|_| is_schedule).unwrap_or_default(),
                 }
             }));
         }
@@ -293,10 +298,11 @@ async fn run_trigger(host: &Arc<Host>, space: &Space, duty: &Duty, stages: &Stag
         return;
     }
     match duty {
-        Duty::Trigger { name, suffix, trigger, .. }
+        Duty::Trigger { name, suffix, trigger, policy, .. }
             if matches!(**trigger, Trigger::Schedule { .. }) =>
         {
-            let running = schedules::run((host, space), (name, suffix), trigger, &stages.ready);
+            let running =
+                schedules::run((host, space), (name, suffix), (trigger, *policy), &stages.ready);
             stages.stop.run_until_cancelled(Box::pin(running)).await;
         }
         _ => topics::run(host, duty, stages).await,

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `actions.rs` | calls, publishes and marks, and what their answers mean |
 //! | `duties.rs` | which triggers and reply topics are served, from one reload to the next |
-//! | `topics.rs`, `schedules.rs` | serving one of them |
+//! | `topics.rs`, `schedules/` | serving one of them |
 //! | `renamed_triggers.rs` | renames of sagas that would skip or repeat events |
 //! | `announcer.rs` | publishing the starts and ends of instances |
 //! | `http.rs`, `problems.rs` | the routes; sagas that need an operator or are overdue |
@@ -19,11 +19,12 @@ pub mod http;
 mod problems;
 pub mod renamed_triggers;
 mod renames;
-mod schedules;
+pub mod schedules;
 mod stream_events;
 mod topics;
 
 pub(crate) use duties::Duties;
 pub(crate) use problems::problems;
 
-pub(crate) static ROUTES: &[&[outrigger_server::http::route::Route]] = &[http::ROUTES];
+pub(crate) static ROUTES: &[&[outrigger_server::http::route::Route]] =
+    &[http::ROUTES, schedules::http::ROUTES];

@@ -1,6 +1,7 @@
 //! `outrigger saga`: checks and draws documents, starts instances, and steers those that are in trouble.
 
 mod graph;
+mod schedule;
 
 use crate::Order;
 use crate::api::http::{
@@ -27,6 +28,9 @@ pub(crate) enum Command {
     /// Check, draw, start and steer sagas. `workflow` lists and shows their instances.
     #[command(subcommand)]
     Saga(SagaCommand),
+    /// List, pause, run and backfill the schedules of workflows and sagas.
+    #[command(subcommand)]
+    Schedule(schedule::ScheduleCommand),
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -85,7 +89,12 @@ pub(crate) struct Instance {
 
 impl Commands for Command {
     async fn run(self, context: Context) -> Outcome {
-        let Self::Saga(command) = self;
+        let command = match self {
+            Self::Saga(command) => command,
+            Self::Schedule(command) => {
+                return command.run(&context).await.map(|()| ExitCode::SUCCESS);
+            }
+        };
         match &command {
             SagaCommand::Check { paths } => {
                 let names: Vec<_> = documents(paths)?.into_iter().map(|it| it.head.name).collect();

@@ -1,0 +1,40 @@
+//! The arguments and the output that `outrigger job` and `outrigger schedule` share.
+
+use crate::api::controls::{BackfillBody, ScheduleControls};
+
+// The range of a backfill.
+#[expect(missing_docs, reason = "clap would show a doc comment as the help of the command")]
+#[derive(Clone, Debug, clap::Args)]
+pub struct BackfillArgs {
+    /// The first time to include: a timestamp, a date, or how long ago, such as 48h.
+    #[arg(long, value_name = "TIME", required_unless_present = "cancel")]
+    since: Option<String>,
+    /// The last time to include. A date includes the whole day [default: now].
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Stop the backfill that is in progress.
+    #[arg(long, conflicts_with_all = ["since", "until"])]
+    cancel: bool,
+}
+
+impl BackfillArgs {
+    /// The request for the backfill; `None` if the current one is to be cancelled.
+    #[must_use]
+    pub fn body(self) -> Option<BackfillBody<'static>> {
+        let Self { since, until, cancel } = self;
+        (!cancel).then(|| BackfillBody { since, until, ..BackfillBody::default() })
+    }
+}
+
+impl ScheduleControls {
+    /// A sentence about the backfill of the schedule `name`.
+    #[must_use]
+    pub fn backfill_summary(&self, name: &str) -> String {
+        let Some(it) = &self.backfill else { return format!("{name} has no backfill") };
+        let done = it.run + it.existing;
+        format!(
+            "the backfill of {name} from {} to {} is {}: {done} of {} times",
+            it.first, it.last, it.status, it.times
+        )
+    }
+}
