@@ -128,11 +128,11 @@ fn a_backfill_is_paced_survives_a_crash_and_starts_no_time_twice() -> Result<()>
 #[test]
 fn a_signal_starts_its_saga_and_a_retry_with_its_key_delivers_nothing() -> Result<()> {
     let app = services()?;
-    let spec = " {steps: [{name: a, wait: {signal: item}}, {name: b, wait: {signal: item}}, {name: c, wait: {signal: item}},
+    let spec = " {steps: [{name: a, wait: {signal: x}}, {name: b, wait: {signal: y}}, {name: c, wait: {signal: z}},
       {name: d, call: {app: shop, path: '/do/${input}/${steps.a}/${steps.b}/${steps.c}'}}]}";
     let node = shop(&app, spec).ready()?;
     let signal = |key: &str| {
-        let body = json!({"event": "item", "data": key, "input": format!("by-{key}")}).to_string();
+        let body = json!({"event": key, "data": key, "input": format!("by-{key}")}).to_string();
         let path = "/v1.0-alpha1/workflows/dapr/order/signalWithStart?instanceID=cart";
         node.send("POST", path, &[("idempotency-key", key)], body.as_bytes()).map(|it| it.status)
     };
@@ -141,10 +141,13 @@ fn a_signal_starts_its_saga_and_a_retry_with_its_key_delivers_nothing() -> Resul
     }
     stdout_of(
         &node,
-        &["workflow", "start", "order", "--id", "cart", "--raise", "item", "--data", "\"z\""],
+        &["workflow", "start", "order", "--id", "cart", "--raise", "z", "--data", "\"z\""],
     )?;
     becomes(&node, "cart", "COMPLETED");
     assert_eq!(calls(&app, "cart"), "/do/by-x/x/y/z");
+    let history = node.get("/v1.0-alpha1/workflows/dapr/cart/history")?.json();
+    let events = history["events"].as_array().into_iter().flatten();
+    assert_eq!(events.filter(|it| it["event"] == "event").count(), 3, "{history}");
     assert_eq!([signal("y")?, signal("late")?], [202, 409]);
     Ok(())
 }

@@ -99,8 +99,10 @@ impl Workflows {
                 tx.write(put(keys.record.clone(), &record));
             }
             let event = unnumbered_event(hub.now_us(), EventType::EventRaised(raised.clone()));
-            let message = Message { first_run: record.first_run, ..Message::new(&event, "") };
-            for write in keys.enqueue_writes(&message).into_iter().chain([keys.notice_write()]) {
+            let message =
+                Message { first_run: record.first_run.clone(), ..Message::new(&event, "") };
+            let enqueued = keys.enqueue_writes_in(record.lane(), &message);
+            for write in enqueued.into_iter().chain([keys.notice_write()]) {
                 tx.write(write);
             }
             Ok(true)

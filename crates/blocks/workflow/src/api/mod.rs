@@ -21,6 +21,12 @@ pub use operation::{fault, find, start_once, status};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 
-pub(crate) static ROUTES: &[&[Route]] =
-    &[search::ROUTES, queues::ROUTES, crate::check::api::ROUTES, http::ROUTES, signal::ROUTES, http::OTHER_POSTS];
+pub(crate) static ROUTES: &[&[Route]] = &[
+    search::ROUTES,
+    queues::ROUTES,
+    crate::check::api::ROUTES,
+    http::ROUTES,
+    signal::ROUTES,
+    http::OTHER_POSTS,
+];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS, tasks::RPCS];
