@@ -31,7 +31,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Sagas as a kind of workflow.
-pub const EXTENSION: Extension = Extension::new("sagas", "saga", WorkflowError::NotForSagas);
+pub const EXTENSION: Extension =
+    Extension::new("sagas", "saga", WorkflowError::NotForSagas).with_retry(crate::repair::command);
 
 /// How many turns and how many attempts one process has in flight.
 const CONCURRENCY: [usize; 2] = [128, 4_096];
@@ -350,11 +351,8 @@ impl Sagas {
             Order::Skip => Ok("skip"),
         };
         let word = word.map_err(Refusal::State)?;
-        // An order must not apply to an attempt that the operator has not seen end, since that may have an unknown outcome.
-        let tries = facts.tries.get(&step).into_iter().flatten();
-        let ended = tries.filter(|it| it.end.is_some()).count();
         let about = if matches!(order, Order::Retry | Order::Fail) {
-            format!("{step}#{ended}")
+            facts.last_ended(&step)
         } else {
             step.clone()
         };

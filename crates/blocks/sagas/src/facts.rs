@@ -169,6 +169,20 @@ impl Facts {
         self.events.iter_mut().for_each(|event| shift(&mut event.at_us));
     }
 
+    /// How a `retry` or a `fail` names the last attempt at the action `name` that has ended.
+    ///
+    /// An order must not apply to an attempt that the operator has not seen end, since that may have an unknown outcome.
+    pub(crate) fn last_ended(&self, name: &str) -> String {
+        let tries = self.tries.get(name).into_iter().flatten();
+        format!("{name}#{}", tries.filter(|it| it.end.is_some()).count())
+    }
+
+    /// The output of a step that the command at `position` skips: null, unless the operator has given one.
+    pub(crate) fn given_output(&self, position: usize) -> Json {
+        let command = self.events.iter().find(|event| event.position == position);
+        parsed(command.and_then(|command| command.data.as_ref()))["result"].clone()
+    }
+
     /// The first `retry` or `fail` of an operator who has seen the failure of the attempt `number` at the action `name`.
     pub(crate) fn verdict(&self, name: &str, number: usize) -> Option<(&str, usize)> {
         self.commands(&format!("{name}#{number}")).find(|(word, _)| *word != "cancel")
@@ -181,7 +195,12 @@ impl Facts {
     ) -> impl Iterator<Item = (&'a str, usize)> + use<'a, 'n> {
         self.events.iter().filter_map(move |event| {
             let word = event.name.strip_prefix(COMMAND_PREFIX)?;
-            let is_meant = word == "cancel" || parsed(event.data.as_ref()).into_text() == name;
+            // A `skip` that gives a result has an object, and the others only the name.
+            let action = match parsed(event.data.as_ref()) {
+                data @ Json::Object(_) => data["step"].clone(),
+                data => data,
+            };
+            let is_meant = word == "cancel" || action.into_text() == name;
             is_meant.then_some((word, event.position))
         })
     }

@@ -14,6 +14,7 @@
 //! | `walk.rs` | a turn: forward through the steps, and backward after a failure; pure |
 //! | `attempts.rs`, `retries.rs` | the attempts at one action; whether it is retried, given up, or handed to an operator; pure |
 //! | `interrupted.rs` | asking for the response to an attempt that was interrupted; pure |
+//! | `repair.rs` | what `workflow retry` means for a saga; pure |
 //! | `task.rs` | what an attempt is given, and how it can fail |
 //! | `engine.rs`, `tables.rs` | the stored definitions, and the worker |
 //! | `first_names.rs` | the name that the triggers of a renamed saga keep |
@@ -33,6 +34,7 @@ mod facts;
 mod first_names;
 mod interrupted;
 mod ledger;
+mod repair;
 mod restored;
 mod retries;
 mod tables;

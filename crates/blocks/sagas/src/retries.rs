@@ -8,7 +8,6 @@ use crate::{
 };
 use outrigger_calls::identity;
 use outrigger_proto::workflows::{TimerOriginActivityRetry, create_timer_action::Origin};
-use outrigger_resources::json::Json;
 use outrigger_work::planted::Bug;
 
 /// The default number of attempts, for an action that can be given up and for one that cannot.
@@ -97,7 +96,7 @@ impl Walk<'_> {
         match (order, &tally.interruption) {
             (Some(("skip", at)), _) => {
                 tally.is_skipped = true;
-                self.done(act.name, at, Json::NULL)
+                self.done(act.name, at, facts.given_output(at))
             }
             (Some(("fail", at)), _) => self.fail(
                 at,

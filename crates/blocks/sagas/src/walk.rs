@@ -361,7 +361,7 @@ impl<'a> Walk<'a> {
         }
         if let Some((why, at_us)) = failure.or_else(|| fired.map(|_| (late(), due_us))) {
             if let Some((_, at)) = facts.commands(name).find(|(word, _)| *word == "skip") {
-                return self.done(name, at, Json::NULL);
+                return self.done(name, at, facts.given_output(at));
             }
             self.note(name, &why, at_us, true);
         }

@@ -74,6 +74,7 @@ impl Hub {
         let ended = record.has_ended().then(|| Instance {
             state: record.state,
             ended_us: record.ended_us,
+            repair: record.repair.clone(),
             output: record.output.clone().filter(|output| output.len() <= OUTPUT_BYTES_MAX),
             failure: record.failure.as_ref().map(|it| {
                 crate::turn::failure(&it.error_type, format!("{:.2000}", it.error_message))

@@ -30,6 +30,7 @@
 //! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
 //! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
 //! | `signal.rs` | signal-with-start, and ids that are never reused |
+//! | `repair/` | retrying a failed instance in place; pausing instead of failing |
 //! | `extension/`, `announcements.rs` | kinds of workflows whose worker is another block; events for the start and end of instances |
 //! | `api/`, `command/` | the routes and gRPC services; the command `workflow` |
 //!
@@ -69,6 +70,7 @@ mod ownership;
 mod purge;
 mod read;
 mod refusal;
+mod repair;
 mod replay_check;
 mod rerun;
 pub mod restored;
@@ -99,6 +101,7 @@ pub use listing::Order;
 pub use operations::Start;
 pub use purge::Purge;
 pub use read::{Found, Until};
+pub use repair::{Repair, Retried, Retry, RetryCommand, RetryError, RetryRule};
 pub use rerun::Rerun;
 pub use search::{Count, Filter, Matches, Summary};
 pub use stuck::{Obstacle, Stuck};

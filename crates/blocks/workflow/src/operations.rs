@@ -162,7 +162,8 @@ impl Workflows {
         }
         let raised = pb::EventRaisedEvent { name: name.to_owned(), input };
         let instance = self.existing(id, Action::Raise).await?;
-        if !instance.has_ended() {
+        // A failed instance keeps the event for its retry.
+        if !instance.has_ended() || instance.has_failed() {
             self.send(id, &instance, EventType::EventRaised(raised)).await?;
         }
         Ok(())

@@ -380,6 +380,13 @@ impl Workers {
         item.response.send(response).is_ok()
     }
 
+    /// Has the next turn of `instance` carry its whole history, whatever a worker has cached.
+    pub(crate) fn forget_history(&self, instance: &str) {
+        for worker in &mut locked(&self.state).workers {
+            worker.cached.remove(instance);
+        }
+    }
+
     /// Records that `worker` does not know the activity `name`. Returns whether another one may.
     pub(crate) fn lacks_activity(&self, worker: u64, name: &str) -> bool {
         let mut state = locked(&self.state);

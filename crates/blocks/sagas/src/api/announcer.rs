@@ -142,8 +142,12 @@ async fn publish(host: &Host, Announcement { id, instance }: &Announcement) -> R
         "error": instance.failure.as_ref().map(|it| &it.error_message),
     });
     let data = Json::from(data).with("output", parsed(instance.output.as_ref()));
-    let (event_id, event_type) =
-        (format!("{}:{stage}", instance.first_run), format!("outrigger.workflow.{stage}"));
+    let event_id = match instance.retries() {
+        0 => format!("{}:{stage}", instance.first_run),
+        // A second failure is no duplicate of the first.
+        retries => format!("{}:{stage}:{retries}", instance.first_run),
+    };
+    let event_type = format!("outrigger.workflow.{stage}");
     let [correlation, cause] = lineage(id, instance);
     let attributes = [("type", &*event_type), ("subject", id), correlation, cause];
     let (event, to) = (

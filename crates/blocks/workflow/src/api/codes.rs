@@ -21,6 +21,11 @@ outrigger_server::catalogue! {
         "Allow the operation in a WorkflowAccessPolicy of the app that has the workflow.";
     WORKFLOW_NO_WORKER = "ERR_WORKFLOW_NO_WORKER", "", 409, FailedPrecondition,
         "Start the app's worker of workflows beside this runtime, or raise workerTimeout.";
+    WORKFLOW_NOT_FAILED = "ERR_WORKFLOW_NOT_FAILED", "", 409, FailedPrecondition,
+        "See its status with outrigger workflow show. Somebody may have retried it already.";
+    WORKFLOW_RETRY_REFUSED = "ERR_WORKFLOW_RETRY_REFUSED", "", 409, FailedPrecondition,
+        "See with outrigger workflow history what it has done, and follow the message.";
+    WORKFLOW_RETRY = "ERR_RETRY_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_START = "ERR_START_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_GET = "ERR_GET_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_PAUSE = "ERR_PAUSE_WORKFLOW", "", 500, Internal, "";

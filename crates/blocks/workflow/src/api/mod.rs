@@ -9,6 +9,7 @@ mod observer;
 mod operation;
 pub mod parameters;
 pub(crate) mod problems;
+pub mod retry;
 pub mod search;
 pub mod signal;
 mod tasks;
@@ -27,6 +28,7 @@ pub(crate) static ROUTES: &[&[Route]] = &[
     crate::check::api::ROUTES,
     http::ROUTES,
     signal::ROUTES,
+    retry::ROUTES,
     http::OTHER_POSTS,
 ];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS, tasks::RPCS];

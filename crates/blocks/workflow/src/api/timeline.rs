@@ -2,7 +2,7 @@
 //! failed.
 
 use super::messages::WorkflowEvent;
-use crate::micros;
+use crate::{micros, repair::note::Note};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use outrigger_proto::workflows::{
@@ -62,7 +62,10 @@ fn summary(event: &HistoryEvent) -> Option<EventSummary> {
         EventType::ExecutionTerminated(it) => ("terminated", None, none(), it.input.clone(), None),
         EventType::ExecutionSuspended(it) => ("suspended", None, none(), it.input.clone(), None),
         EventType::ExecutionResumed(it) => ("resumed", None, none(), it.input.clone(), None),
-        EventType::ExecutionStalled(it) => ("stalled", None, none(), None, it.description.clone()),
+        EventType::ExecutionStalled(it) => match Note::of(event) {
+            Some(note) => of_retry(note),
+            None => ("stalled", None, none(), None, it.description.clone()),
+        },
         EventType::TaskScheduled(it) => {
             ("activity wanted", number, it.name.clone(), it.input.clone(), None)
         }
@@ -92,6 +95,22 @@ fn summary(event: &HistoryEvent) -> Option<EventSummary> {
         EventType::EventRaised(it) => ("event", None, it.name.clone(), it.input.clone(), None),
         EventType::ContinueAsNew(it) => ("began anew", None, none(), it.input.clone(), None),
     })
+}
+
+fn of_retry(note: Note) -> EventSummary {
+    match note {
+        Note::Outcome { number, is_child, error } => {
+            let kind = match (is_child, error.is_some()) {
+                (false, false) => "activity done",
+                (false, true) => "activity failed",
+                (true, false) => "workflow done",
+                (true, true) => "workflow failed",
+            };
+            (kind, Some(number), String::new(), None, error)
+        }
+        Note::Discarded { step } => ("discarded", None, String::new(), Some(step), None),
+        Note::Retried { by, what, error } => ("retried", None, by, Some(what), error),
+    }
 }
 
 /// A timer that the code set, or the timeout of its wait for an event.

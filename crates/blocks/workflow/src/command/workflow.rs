@@ -4,6 +4,7 @@ mod check;
 mod purge;
 mod queues;
 mod retries;
+mod retry;
 mod search;
 mod start;
 
@@ -166,6 +167,7 @@ enum WorkflowCommand {
         #[command(flatten)]
         client_args: ClientArgs,
     },
+    Retry(retry::RetryArgs),
     Purge(purge::PurgeArgs),
 }
 
@@ -240,6 +242,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
             let query = Default::default();
             control::<TerminateWorkflow>(&client_args, &context, &id, &query, "has ended").await?;
         }
+        WorkflowCommand::Retry(args) => return retry::run(args, &context).await,
         WorkflowCommand::Purge(args) => return purge::run(args, &context).await,
     }
     Ok(ExitCode::SUCCESS)
@@ -260,7 +263,7 @@ async fn raise(
     data: bytes::Bytes,
 ) -> Result<(), Failure> {
     let client = client_args.runtime.client(context)?;
-    let too_late = ended(client_args, context, id).await;
+    let too_late = ended(client_args, context, id, true).await;
     let call = RaiseEventWorkflow::call(&client, [COMPONENT, id, event]);
     call.content(data).send(&what(id)).await?;
     let message = too_late.unwrap_or_else(|| format!("{event} was sent to {id}"));
@@ -307,17 +310,25 @@ where
     O: Operation<Path<&'a str> = [&'a str; 2], Answer = Empty<202>>,
 {
     let client = client_args.runtime.client(context)?;
-    let too_late = ended(client_args, context, id).await;
+    let too_late = ended(client_args, context, id, false).await;
     O::call(&client, [COMPONENT, id]).query(query).send(&what(id)).await?;
     done(client_args.output.format(), id, &too_late.unwrap_or_else(|| format!("{id} {message}")));
     Ok(())
 }
 
 /// What to say in place of a success if the instance is known to have ended: the API then accepts a request and does nothing.
-async fn ended(client_args: &ClientArgs, context: &Context, id: &str) -> Option<String> {
+async fn ended(
+    client_args: &ClientArgs,
+    context: &Context,
+    id: &str,
+    is_event: bool,
+) -> Option<String> {
     let client = client_args.runtime.client(context).ok()?;
     let found = GetWorkflow::call(&client, [COMPONENT, id]).send(&what(id)).await.ok()?;
     let status = found.runtime_status.to_lowercase();
+    if is_event && status == "failed" && !found.is_saga {
+        return Some(format!("{id} has failed, so the event is kept for its retry"));
+    }
     ["completed", "failed", "terminated", "canceled"]
         .contains(&&*status)
         .then(|| format!("{id} has ended already ({status}), so this has no effect on it"))

@@ -46,6 +46,8 @@ pub struct Extension {
     pub noun: &'static str,
     /// The error for an operation that does not apply to its instances, such as `rerun`.
     pub refusal: fn(&'static str) -> WorkflowError,
+    /// What [`Workflows::retry`] does with its instances, if it applies to them.
+    pub retry: Option<crate::RetryRule>,
 }
 
 impl Extension {
@@ -56,7 +58,13 @@ impl Extension {
         noun: &'static str,
         refusal: fn(&'static str) -> WorkflowError,
     ) -> Self {
-        Self { name, noun, refusal }
+        Self { name, noun, refusal, retry: None }
+    }
+
+    /// The same with a rule for retries.
+    #[must_use]
+    pub const fn with_retry(self, rule: crate::RetryRule) -> Self {
+        Self { retry: Some(rule), ..self }
     }
 
     /// The name under which the instances of `app` are stored.

@@ -72,7 +72,7 @@ impl Runner {
         Ok(terminate.collect())
     }
 
-    /// Handles an instance that has ended or does not exist: passes a recursive termination on, deletes other messages,
+    /// Handles an instance that has ended or does not exist: passes a recursive termination on, keeps or deletes other messages,
     /// and purges the instance when its retention is over.
     pub(super) async fn after_end(&mut self) -> Result<Next, StoreFault> {
         self.results.clear();
@@ -89,7 +89,9 @@ impl Runner {
             }
             commit.rows.extend(control.row);
         }
-        commit.rows.extend(self.inbox.events.drain(..).filter_map(|new| new.row));
+        let late = std::mem::take(&mut self.inbox.events);
+        self.keep_for_retry(&late, &mut commit);
+        commit.rows.extend(late.into_iter().filter_map(|new| new.row));
         if !commit.rows.is_empty() {
             return self.commit(commit).await.map(|_| Next::Again);
         }

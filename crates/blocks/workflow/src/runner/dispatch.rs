@@ -4,6 +4,7 @@ use crate::{
     admission::Ticket,
     hub::Hub,
     refusal::{self, Refusal},
+    repair::pause,
     replay_check::{LastWorker, ReplayCheck},
     tables::Instance,
     turn::turn_started,
@@ -49,6 +50,10 @@ pub(super) async fn ask_each(
     task: &Task,
     record: &Instance,
 ) -> Result<Outcome, StoreFault> {
+    if record.retries() > 0 {
+        // A retry edits the history, perhaps in another process.
+        hub.workers.forget_history(&task.request.instance_id);
+    }
     let mut asked = Vec::new();
     let mut outcome = Outcome::Abandoned;
     loop {
@@ -70,6 +75,7 @@ pub(super) async fn ask_each(
                 Err(disconnect) => return Ok(disconnect.into()),
             };
         }
+        let refusal = refusal.or_else(|| pause_for(hub, task, record, &response));
         outcome = match (refusal, outcome) {
             (None, _) => return Ok(Outcome::Response(sent.worker, response)),
             (Some(Refusal::Stall(reason, why)), _) => Outcome::Stalled(stalled(reason, why)),
@@ -82,6 +88,20 @@ pub(super) async fn ask_each(
         asked.push(sent.worker);
     }
     Ok(outcome)
+}
+
+/// The stall that takes the place of a failure in `response`, if the workflow asks for that. A failed saga has been compensated.
+fn pause_for(
+    hub: &Hub,
+    task: &Task,
+    record: &Instance,
+    response: &pb::WorkflowResponse,
+) -> Option<Refusal> {
+    let error = refusal::endings(response).next()?.failure_details.as_ref()?;
+    if hub.extension().is_some() || !hub.options_of(&record.name)?.pauses_on_error {
+        return None;
+    }
+    pause::reason(task, error).map(|why| Refusal::Stall(StalledReason::PatchMismatch, why))
 }
 
 pub(crate) async fn response_to(sent: &mut Sent) -> Result<pb::WorkflowResponse, Disconnect> {

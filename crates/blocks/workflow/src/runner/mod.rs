@@ -26,6 +26,7 @@
 //! | `declines.rs` | work that the workers lack the code for |
 //! | `remote.rs` | an activity that another app has requested |
 //! | `unawaited.rs` | activities that outlive their run |
+//! | `repairs.rs` | what a retry needs before and after it |
 //! | `save.rs` | commits |
 
 mod activities;
@@ -35,6 +36,7 @@ mod dispatch;
 mod flow;
 mod load;
 mod remote;
+mod repairs;
 mod save;
 mod start;
 mod turns;
@@ -245,6 +247,11 @@ impl Runner {
             return Ok(next);
         }
         if let Some(next) = self.decline_activity().await? {
+            return Ok(next);
+        }
+        if self.record().is_some_and(|record| !record.gaps().is_empty())
+            && let Some(next) = Box::pin(self.fill_gaps()).await?
+        {
             return Ok(next);
         }
         if let Some(next) = self.turn().await? {

@@ -86,6 +86,9 @@ impl Runner {
         let Turn { mut record, events, outgoing, mut timers, cleared, next_run, unawaited } = turn;
         commit.outgoing.extend(outgoing);
         if let Some(run) = unawaited {
+            if self.keeps_events(&record) {
+                self.store_unseen_results(&run, &mut commit);
+            }
             self.detach_activities(*run, &events, &mut commit)?;
         }
         let is_first = self.record().is_some_and(|it| it.started_us < record.started_us);

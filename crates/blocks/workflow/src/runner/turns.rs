@@ -110,6 +110,8 @@ impl Runner {
             record.offer(TURN).map_or(record.is_stalled, |it| self.hub.has_declined(it));
         let is_held = record.is_suspended && !Bug::ForgetTurnAfterResume.is_planted()
             || is_declined && !self.retries
+            // Behind a backlog, the outcomes for the gaps would never be read.
+            || !record.gaps().is_empty() && !self.inbox.has_backlog
             || record.is_new && record.timers.iter().any(is_early);
         let has_events = !self.inbox.events.is_empty() || !self.results.is_empty();
         let is_due = record.is_new

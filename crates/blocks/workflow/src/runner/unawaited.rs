@@ -105,7 +105,11 @@ impl Runner {
     /// Tells the requests of activities that have outlived their run how those have ended.
     pub(super) async fn pass_on_reports(&mut self) -> Result<(), StoreFault> {
         let is_over = |run: &str| self.record().is_none_or(|it| it.has_ended() || it.run != run);
-        let results = self.inbox.events.iter().chain(&self.results);
+        // After a retry the run goes on, but still gets the result from the request.
+        let is_requested = |run: &str, number: i32| {
+            self.record().is_some_and(|it| it.run == run && it.remote_activities.contains(&number))
+        };
+        let results = self.inbox.events.iter().filter(|it| is_over(&it.run)).chain(&self.results);
         let results = results.filter_map(|it| Some((&it.run, activity_of(&it.event)?, Some(it))));
         let is_restarted = |run: &str, number: i32| {
             self.hub.activities.in_flight(&self.keys.instance, run).contains(&number)
@@ -117,7 +121,7 @@ impl Runner {
             .map(|(run, number)| (run, *number, None));
         let reports: Vec<Report> = results
             .chain(losses)
-            .filter(|(run, ..)| is_over(run))
+            .filter(|(run, number, _)| is_over(run) || is_requested(run, *number))
             .map(|(run, number, result)| Report {
                 run: run.clone(),
                 number,
@@ -131,11 +135,13 @@ impl Runner {
         }
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
         for report in reports {
+            let (run, number) = (report.run.clone(), Some(report.number));
             let (app, instance) = self.keys.pair();
             let request =
                 Caller { app, instance, run: report.run.clone() }.request_id(report.number);
             if snapshot.get(&mark_of(request.clone())).await?.is_some() {
                 self.hub.signal(&request, Signal::Activity(report));
+                self.results.retain(|it| it.run != run || activity_of(&it.event) != number);
             }
         }
         Ok(())

@@ -147,6 +147,9 @@ pub struct Instance {
     /// Whether its workflow had `reuseIds: false` at its first or its last turn. It is for the processes of other apps.
     #[prost(bool, tag = "61")]
     pub keeps_id: bool,
+    /// Its retries, and what is kept for the next one.
+    #[prost(message, optional, boxed, tag = "45")]
+    pub repair: Option<Box<crate::Repair>>,
 }
 
 /// An activity whose failures are no longer in the history, since the workflow has continued as new.

@@ -327,7 +327,11 @@ pub(crate) fn run_of(start_event: &pb::ExecutionStartedEvent) -> String {
 fn scheduled(record: &Instance, id: i32, task: pb::ScheduleTaskAction) -> EventType {
     let task_execution_id = match task.task_execution_id {
         // Deterministic, so that it is the same when the turn is repeated.
-        given if given.is_empty() => format!("{}-{id}", record.run),
+        given if given.is_empty() => match record.retries() {
+            0 => format!("{}-{id}", record.run),
+            // A step that a retry has discarded may have had this number.
+            retries => format!("{}-{id}-{retries}", record.run),
+        },
         given => record.execution_id(&given).to_owned(),
     };
     EventType::TaskScheduled(pb::TaskScheduledEvent {

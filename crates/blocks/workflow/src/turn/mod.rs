@@ -213,6 +213,7 @@ pub(crate) fn stall(
     stalled: pb::ExecutionStalledEvent,
 ) -> Turn {
     (record.is_stalled, record.stall_reason) = (true, stalled.description().to_owned());
+    record.failure = crate::repair::pause::error_in(&record.stall_reason);
     let stalled = unnumbered_event(context.now_us, EventType::ExecutionStalled(stalled));
     Turn::without_worker(context, record, vec![stalled])
 }
@@ -253,6 +254,8 @@ impl Turn {
     ) -> Self {
         (record.is_stalled, record.needs_turn, record.updated_us) = (false, false, context.now_us);
         record.stall_reason.clear();
+        record.failure = None;
+        record.repair.iter_mut().for_each(|repair| repair.gaps.clear());
         record.withdraw(TURN);
         if std::mem::take(&mut record.is_new) {
             record.set_state(OrchestrationStatus::Running);

@@ -1,0 +1,50 @@
+//! What `workflow retry` means for a saga: `saga retry` for one that waits for an operator, or `saga skip` with a result.
+
+use crate::{
+    facts::{Facts, parsed},
+    task::PAYLOAD_BYTES_MAX,
+    walk::Status,
+};
+use bytes::Bytes;
+use outrigger_proto::workflows::OrchestrationStatus;
+use outrigger_resources::json::Json;
+use outrigger_server::clock;
+use outrigger_workflow::{Instance, Retry, RetryCommand, RetryError, api};
+use serde_json::json;
+
+/// The command for the saga with this record and this history.
+pub(crate) fn command(
+    instance: &Instance,
+    history: &[Bytes],
+    retry: &Retry,
+) -> Result<RetryCommand, RetryError> {
+    if instance.status() == OrchestrationStatus::Failed {
+        return Err(RetryError::Refused("the saga has compensated its steps: start a new one"));
+    }
+    let status = instance.custom_status.as_deref().and_then(|it| serde_json::from_str(it).ok());
+    let Some(Status { step, since, needs_operator: true, .. }) = status else {
+        return Err(RetryError::NotFailed(api::status(instance)));
+    };
+    if retry.from.is_some() {
+        return Err(RetryError::Refused("a saga goes on only from the step at which it waits"));
+    }
+    let failed_us = clock::instant(&since).map_or(0, |time| time.0.saturating_mul(1_000));
+    if retry.if_failed_by_us.is_some_and(|by_us| failed_us > by_us) {
+        return Err(RetryError::Outdated);
+    }
+    if let Some(result) = &retry.result {
+        if result.len() > PAYLOAD_BYTES_MAX {
+            return Err(RetryError::Refused("the result of a saga's step has at most 1 MiB"));
+        }
+        let input = Json::from(json!({ "step": step })).with("result", parsed(Some(result)));
+        return Ok(RetryCommand { step, name: "skip", input: input.to_string() });
+    }
+    let facts = Facts::of(history);
+    if !facts.tries.contains_key(&step) {
+        return Err(RetryError::Refused(
+            "the saga waits for a signal: raise that, or add --result",
+        ));
+    }
+    let input = Json::Plain(facts.last_ended(&step).into()).to_string();
+    Ok(RetryCommand { step, name: "retry", input })
+}

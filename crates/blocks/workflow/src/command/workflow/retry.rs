@@ -1,0 +1,72 @@
+//! `outrigger workflow retry`: lets a failed or paused instance go on.
+
+use super::{COMPONENT, as_json, what};
+use crate::api::retry::{RetriedWorkflow, RetryBody, RetryWorkflow};
+use outrigger_command::{
+    Context, Outcome, output,
+    target::{ClientArgs, data, without_from_alias},
+};
+use outrigger_server::http::Operation;
+use std::process::ExitCode;
+
+/// Let a failed or paused instance go on under its own id, without repeating its finished steps.
+#[derive(Clone, Debug, clap::Args)]
+#[command(mut_arg("app_id", without_from_alias))]
+pub(super) struct RetryArgs {
+    /// The instance.
+    id: String,
+    /// Go on from this step, by its number in `history` [default: the steps that have failed].
+    #[arg(long, value_name = "NUMBER")]
+    from: Option<u32>,
+    /// Give the step this result instead of running it again: JSON, `@file` or `-`.
+    #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
+    result: Option<String>,
+    /// Leave its parent as it is.
+    #[arg(long)]
+    alone: bool,
+    #[command(flatten)]
+    client_args: ClientArgs,
+}
+
+pub(super) async fn run(args: RetryArgs, context: &Context) -> Outcome {
+    let RetryArgs { id, from, result, alone, client_args } = args;
+    let result = result.as_deref().map(data).transpose()?.and_then(|given| as_json(&given));
+    let body = RetryBody { from, result, alone, by: operator(context), ..RetryBody::default() };
+    let client = client_args.runtime.client(context)?;
+    let retried =
+        RetryWorkflow::call(&client, [COMPONENT, &id]).json(&body).send(&what(&id)).await?;
+    let message = summary(&retried, body.result.is_some());
+    output::done(client_args.output.format(), &message, "instanceID", &retried);
+    if retried.dropped_events > 0 {
+        let count = retried.dropped_events;
+        output::note(&format!("{count} events for it were not kept: raise them again."));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Who runs the command.
+pub(super) fn operator(context: &Context) -> Option<String> {
+    let user = context.environment.get("SUDO_USER").or(context.environment.get("USER"))?;
+    Some(format!("user {user}"))
+}
+
+fn summary(retried: &RetriedWorkflow, has_result: bool) -> String {
+    let mut text = match &retried.steps[..] {
+        _ if has_result => format!("{} goes on with that result", retried.id),
+        [] => format!("{} goes on: no step is retried, and its code runs again", retried.id),
+        steps => format!("{} goes on from {}", retried.id, listed(steps)),
+    };
+    if !retried.relatives.is_empty() {
+        text += &format!(", together with {}", listed(&retried.relatives));
+    }
+    text
+}
+
+/// The first few of `names`, and the number of the others.
+fn listed(names: &[String]) -> String {
+    const SHOWN_MAX: usize = 5;
+    match names.split_at_checked(SHOWN_MAX) {
+        Some((shown, rest @ [_, ..])) => format!("{} and {} more", shown.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}

@@ -1,0 +1,86 @@
+//! Why an instance is not retried.
+
+use crate::error::WorkflowError;
+use outrigger_keyspace::StoreFault;
+
+/// Why an instance is not retried. Nothing has changed, unless the store's fault is uncertain.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RetryError {
+    /// The instance needs no repair. Holds its status.
+    #[error("it is {}, and neither failed nor paused by an error", .0.to_lowercase())]
+    NotFailed(&'static str),
+    /// The failure is not the one that the request was made for.
+    #[error("it has been retried or has failed since the request was made")]
+    Outdated,
+    /// The code has reacted to the failure, perhaps by undoing earlier steps.
+    #[error(
+        "its code caught the failure of {failed} and went on with {next}, which may have undone earlier steps: \
+         read its history, and choose with --from the first step that must run again"
+    )]
+    Handled {
+        /// The step that has failed.
+        failed: String,
+        /// The first step after that.
+        next: String,
+    },
+    /// The parent no longer waits for the instance.
+    #[error("its parent {0:?} has gone on without it: add --alone to retry it all the same")]
+    ParentMovedOn(String),
+    /// It is not known how far this step has come.
+    #[error(
+        "what {0} has done is no longer stored: choose it with --from to run it anew, or add --result"
+    )]
+    OutcomeUnknown(String),
+    /// This step would be replaced or discarded, but has not ended.
+    #[error("{0} still runs: wait for its end")]
+    StillRunning(String),
+    /// The history has no step with this number.
+    #[error("it has no activity, timer or child workflow with the number {0}")]
+    NoStep(u32),
+    /// A result is given, but not for exactly one activity or child workflow.
+    #[error("choose with --from the activity or child workflow that gets the result")]
+    ResultWithoutStep,
+    /// More than this many instances would have to be retried together.
+    #[error("more than {0} instances have failed with it: first retry its children with --alone")]
+    TooMany(usize),
+    /// A parent or child that must be retried with the instance cannot be.
+    #[error("{id:?} must be retried with it, but {why}")]
+    Relative {
+        /// The id of that parent or child.
+        id: String,
+        /// Why it cannot be retried.
+        why: Box<RetryError>,
+    },
+    /// The instance has no history, or its extension has this reason.
+    #[error("{0}")]
+    Refused(&'static str),
+    /// The instances have changed each time before the retry could be stored.
+    #[error("it or its parent keeps changing: try again")]
+    Busy,
+    /// There is no such instance, access is denied, or the store has failed.
+    #[error(transparent)]
+    Workflow(#[from] WorkflowError),
+}
+
+impl RetryError {
+    /// Whether the instance needs no retry, or has had it. A bulk retry passes over such an instance.
+    #[must_use]
+    pub fn is_needless(&self) -> bool {
+        matches!(self, Self::NotFailed(_) | Self::Outdated)
+    }
+
+    /// The error as that of the relative `id`.
+    pub(super) fn of_relative(self, id: &str) -> Self {
+        match self {
+            Self::Workflow(_) => self,
+            why => Self::Relative { id: id.to_owned(), why: Box::new(why) },
+        }
+    }
+}
+
+impl From<StoreFault> for RetryError {
+    fn from(fault: StoreFault) -> Self {
+        Self::Workflow(fault.into())
+    }
+}

@@ -1,0 +1,170 @@
+//! Retries an instance together with its relatives, in one commit.
+//!
+//! A retry first climbs to the parents that have failed of the instance, or that still hold its failure. Then it descends into the
+//! failed children of all of those. So the result is the same whichever member of a failed family is named.
+
+use super::{
+    Retried, Retry, RetryError,
+    plan::Plan,
+    reopen::{Condition, Reopened, Stored},
+};
+use crate::{
+    access::{Action, Subject},
+    api::status,
+    error::WorkflowError,
+    family::requested_by,
+    hub::{Hub, Workflows},
+    purge::commit,
+    tables::{INBOX, Keys, Origin},
+};
+use futures_util::future::try_join_all;
+use outrigger_keyspace::{Direction, TransactError, Tx};
+use outrigger_proto::workflows::OrchestrationStatus;
+use std::collections::HashSet;
+
+/// The most instances that one retry changes.
+const INSTANCES_MAX: usize = 1_000;
+
+/// Retries the instance `id`. Returns `None` if one of the instances has changed meanwhile.
+pub(super) async fn retry(
+    workflows: &Workflows,
+    id: &str,
+    retry: &Retry,
+) -> Result<Option<Retried>, RetryError> {
+    let hub = &*workflows.0;
+    let own = read(hub, Keys::new(&hub.app, id)).await?;
+    let own = own.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?;
+    if !own.record.needs_repair() {
+        return Err(RetryError::NotFailed(status(&own.record)));
+    }
+    if retry.if_failed_by_us.is_some_and(|by_us| own.record.last_repair_us() > by_us) {
+        return Err(RetryError::Outdated);
+    }
+    let dropped_events = own.record.repair.as_ref().map_or(0, |repair| repair.dropped_events);
+    let plan = plan_for(&own, retry.from)?;
+    let mut all = vec![own.reopen(hub, &plan, retry, retry.result.as_ref()).await?];
+    if !retry.is_alone {
+        add_ancestors(hub, own, retry, &mut all).await?;
+    }
+    if !add_descendants(hub, retry, &mut all).await? || !store(hub, &all).await? {
+        return Ok(None);
+    }
+    let mut all = all.into_iter();
+    let steps = all.next().map(|own| own.steps).unwrap_or_default();
+    let relatives = all.map(|relative| relative.keys.instance).collect();
+    Ok(Some(Retried { steps, relatives, dropped_events }))
+}
+
+/// Reads an instance that the client is about to change.
+async fn read(hub: &Hub, keys: Keys) -> Result<Option<Stored>, RetryError> {
+    let stored = Stored::read(hub, keys).await?;
+    if let Some(Stored { keys, record, .. }) = &stored {
+        hub.authorize_in(&keys.app, Action::Rerun, Subject::Named(&record.name)).await?;
+    }
+    Ok(stored)
+}
+
+fn plan_for(stored: &Stored, from: Option<u32>) -> Result<Plan, RetryError> {
+    if stored.past.stored == 0 && !stored.record.is_new {
+        return Err(RetryError::Refused("its history is no longer in the store"));
+    }
+    match from {
+        Some(from) => stored.past.plan_from(from),
+        None => stored.past.plan(&stored.record.failure.clone().unwrap_or_default()),
+    }
+}
+
+/// Has the parents wait for `child` again, as far as they have been told of its failure.
+async fn add_ancestors(
+    hub: &Hub,
+    mut child: Stored,
+    retry: &Retry,
+    all: &mut Vec<Reopened>,
+) -> Result<(), RetryError> {
+    while child.record.has_ended()
+        && let Some(origin) = child.record.origin(&child.keys.app)
+    {
+        let moved_on = || RetryError::ParentMovedOn(origin.instance.clone());
+        let parent = read(hub, Keys::new(&origin.app, &origin.instance)).await?;
+        let parent = parent.filter(|it| has_started(it, &origin, &child.keys));
+        let parent = parent.ok_or_else(moved_on)?;
+        let was_told = parent.past.steps.by_number[&origin.number].outcome.is_some();
+        let of_parent = |error: RetryError| error.of_relative(&origin.instance);
+        let plan = match parent.record.state() {
+            _ if parent.record.needs_repair() => Some(plan_for(&parent, None).map_err(of_parent)?),
+            // It has never waited for this child.
+            OrchestrationStatus::Completed if !was_told => return Ok(()),
+            _ if parent.record.has_ended() => None,
+            _ => parent.past.plan_waiting(origin.number),
+        };
+        let plan = plan.filter(|plan| !was_told || plan.again.contains(&origin.number));
+        let reopened = parent.reopen(hub, &plan.ok_or_else(moved_on)?, retry, None).await;
+        add(all, reopened.map_err(of_parent)?)?;
+        child = parent;
+    }
+    Ok(())
+}
+
+/// Whether the history of `parent` still has the step at `origin`, with which it has started `child`.
+fn has_started(parent: &Stored, origin: &Origin, child: &Keys) -> bool {
+    let step = parent.past.steps.by_number.get(&origin.number);
+    let event = step.map(|step| &parent.past.events[step.position]);
+    let started = event.and_then(|event| requested_by(&parent.keys, &parent.record.run, event));
+    started.is_some_and(|(at, it)| at == *origin && (it.app, it.instance) == child.pair())
+}
+
+/// Adds the failed children that the instances in `all` wait for again, and theirs. Returns `false` if one has changed meanwhile.
+async fn add_descendants(
+    hub: &Hub,
+    retry: &Retry,
+    all: &mut Vec<Reopened>,
+) -> Result<bool, RetryError> {
+    let mut seen: HashSet<_> = all.iter().map(|it| it.keys.pair()).collect();
+    let mut next = 0;
+    while let Some(parent) = all.get_mut(next) {
+        next += 1;
+        for keys in std::mem::take(&mut parent.children) {
+            if !seen.insert(keys.pair()) {
+                continue;
+            }
+            let child = read(hub, keys).await?.filter(|child| child.record.has_failed());
+            let Some(child) = child else { return Ok(false) };
+            let of_child = |error: RetryError| error.of_relative(&child.keys.instance);
+            let plan = plan_for(&child, None).map_err(of_child)?;
+            add(all, child.reopen(hub, &plan, retry, None).await.map_err(of_child)?)?;
+        }
+    }
+    Ok(true)
+}
+
+fn add(all: &mut Vec<Reopened>, one: Reopened) -> Result<(), RetryError> {
+    if all.len() >= INSTANCES_MAX {
+        return Err(RetryError::TooMany(INSTANCES_MAX));
+    }
+    all.push(one);
+    Ok(())
+}
+
+/// Commits the retries, unless one of the instances has changed since it was read.
+async fn store(hub: &Hub, all: &[Reopened]) -> Result<bool, WorkflowError> {
+    let body = |tx: Tx| async move {
+        let checks = all.iter().map(|it| is_unchanged(&tx, &it.keys, it.condition));
+        if try_join_all(checks).await?.contains(&false) {
+            return Ok(false);
+        }
+        all.iter().flat_map(|it| &it.writes).for_each(|write| tx.write(write.clone()));
+        Ok(true)
+    };
+    commit(hub, body).await
+}
+
+async fn is_unchanged(
+    tx: &Tx,
+    keys: &Keys,
+    condition: Condition,
+) -> Result<bool, TransactError<WorkflowError>> {
+    let revision = tx.get_raw(&keys.record).await?.map(|value| value.revision);
+    let unseen = INBOX.range_after(&keys.pair(), condition.seen);
+    let unseen = tx.scan(&unseen, 1, Direction::Forward).await?;
+    Ok(revision == Some(condition.revision) && unseen.entries.is_empty())
+}
