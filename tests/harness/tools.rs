@@ -126,6 +126,14 @@ pub fn dapr_deploy() -> Result<PathBuf> {
     installed(".tools/dapr-deploy/deploy")
 }
 
+/// The Go program of `tests/apps/go/client/repair`.
+///
+/// # Errors
+/// When it is not built.
+pub fn dapr_repair() -> Result<PathBuf> {
+    installed(".tools/dapr-repair/repair")
+}
+
 /// The jars of Kafka.
 ///
 /// # Errors

@@ -40,6 +40,7 @@ mod protections;
 mod released;
 mod reload;
 mod remote_store;
+mod repairs;
 mod restore;
 mod restore_safety;
 mod rolling;

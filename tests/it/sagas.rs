@@ -178,6 +178,37 @@ fn a_compensation_that_keeps_failing_waits_for_an_operator() -> Result<()> {
 }
 
 #[test]
+fn a_workflow_retry_reaches_a_saga_that_waits_for_an_operator_and_no_other() -> Result<()> {
+    let spec = "
+  steps:
+    - {name: charge, pivot: true, call: {app: shop, path: '/${input.undo}/charge'}}
+    - name: ship
+      call: {app: shop, path: /fail/ship}
+      retry: {attempts: 1}
+  output: ${steps.ship.parcel}
+";
+    let app = services()?;
+    let node = shop(&app, spec).ready()?;
+    let retry = |id, body| node.post(&format!("/v1.0-alpha1/workflows/dapr/{id}/retry"), &body);
+    let accepted = |body: Value| retry("stuck", body).ok().filter(|it| it.status == 202);
+    start(&node, "undone", "refuse")?;
+    becomes(&node, "undone", "FAILED");
+    assert!(retry("undone", json!({}))?.text().contains("has compensated"));
+
+    start(&node, "stuck", "do")?;
+    eventually("the problem", || has_problem(&node, "saga-needs-operator"));
+    let outdated = retry("stuck", json!({"ifFailedBy": "2020-01-01T00:00:00Z"}))?;
+    assert_eq!(outdated.code(), "ERR_WORKFLOW_NOT_FAILED");
+    assert_eq!(retry("stuck", json!({}))?.status, 202);
+    drop(app.wait_for("/fail/ship", 2));
+    eventually("the result", || accepted(json!({"result": {"parcel": 7}})));
+    assert_eq!(becomes(&node, "stuck", "COMPLETED")["dapr.workflow.output"], "7");
+    assert_eq!(calls(&app, "stuck"), "/do/charge /fail/ship /fail/ship");
+    assert_eq!(retry("stuck", json!({}))?.code(), "ERR_WORKFLOW_NOT_FAILED");
+    Ok(())
+}
+
+#[test]
 fn an_event_starts_a_saga_that_asks_by_event_and_announces_itself() -> Result<()> {
     let spec = "
   triggers: [{pubsub: pubsub, topic: orders, when: event.data.cents > 0, id: 'order-${event.data.id}'}]

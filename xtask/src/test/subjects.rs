@@ -158,7 +158,7 @@ pub(super) const ALL: &[Subject] = &[
     Subject { name: "transcoding", it: "gateway", pages: "concepts/json-to-grpc", ..NONE },
     Subject {
         name: "workflow",
-        it: "workflows deploys clients once",
+        it: "workflows deploys repairs clients once",
         pages: "concepts/workflows",
         ..NONE
     },

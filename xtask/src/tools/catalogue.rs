@@ -120,6 +120,7 @@ impl Tool {
                 go_program("dapr-workflow", "tests/apps/go/client", "workflow", Build::Quick)?;
                 go_program("dapr-actor", "tests/apps/go/client", "actor", Build::Quick)?;
                 go_program("dapr-deploy", "tests/apps/go/client", "deploy", Build::Quick)?;
+                go_program("dapr-repair", "tests/apps/go/client", "repair", Build::Quick)?;
                 go_program("dapr-once", "tests/apps/go/client", "once", Build::Quick)
             }
             Self::JavaSdk => {

@@ -1,8 +1,8 @@
 //! What `workflow retry` means for a saga: `saga retry` for one that waits for an operator, or `saga skip` with a result.
 
 use crate::{
-    facts::{Facts, parsed},
-    task::PAYLOAD_BYTES_MAX,
+    facts::{Facts, Try, parsed},
+    task::{Failure, FailureKind, PAYLOAD_BYTES_MAX},
     walk::Status,
 };
 use bytes::Bytes;
@@ -40,11 +40,25 @@ pub(crate) fn command(
         return Ok(RetryCommand { step, name: "skip", input: input.to_string() });
     }
     let facts = Facts::of(history);
-    if !facts.tries.contains_key(&step) {
+    let Some(tries) = facts.tries.get(&step) else {
         return Err(RetryError::Refused(
             "the saga waits for a signal: raise that, or add --result",
+        ));
+    };
+    // This may be one of thousands in a bulk retry, for which nobody has looked at what the step has done.
+    if may_repeat_effect(tries) {
+        return Err(RetryError::Refused(
+            "the saga's step may have had its effect: find out, and then use `saga retry` or --result",
         ));
     }
     let input = Json::Plain(facts.last_ended(&step).into()).to_string();
     Ok(RetryCommand { step, name: "retry", input })
+}
+
+/// Whether an attempt with the last key has had an unknown outcome, or a response that the saga could not use. The next attempt may
+/// then get a new key, so that the target does not know it for a repetition.
+fn may_repeat_effect(tries: &[Try]) -> bool {
+    let last_key = tries.last().map(|last| &last.key);
+    let mut ends = tries.iter().filter(|it| Some(&it.key) == last_key).flat_map(|it| &it.end);
+    ends.any(|end| matches!(end.result, Ok(_) | Err(Failure(FailureKind::Unknown, _))))
 }

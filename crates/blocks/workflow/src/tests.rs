@@ -14,6 +14,8 @@ mod flow;
 mod lifecycle;
 mod problems;
 mod recorded;
+mod repairable;
+mod repairs;
 mod restored;
 mod scripted;
 mod search;
