@@ -55,8 +55,7 @@ fn history(node: &Node, id: &str) -> Result<Vec<Value>> {
 
 /// Runs `outrigger workflow retry` with these words.
 fn retry(node: &Node, words: &str) -> Result<Value> {
-    let endpoint = format!("http://127.0.0.1:{}", node.ports.http);
-    let variables = [("DAPR_HTTP_ENDPOINT", endpoint), ("USER", "ada".to_owned())];
+    let variables = [("DAPR_HTTP_PORT", node.ports.http.to_string()), ("USER", "ada".to_owned())];
     outrigger(&format!("workflow retry {words}"), &variables)
 }
 

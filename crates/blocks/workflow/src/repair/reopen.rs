@@ -517,6 +517,7 @@ pub(crate) fn history_writes(
     events: &[HistoryEvent],
 ) -> Vec<Write> {
     let mut writes = vec![Write::DeleteRange { range: keys.history() }];
+    record.summarize(events);
     record.events = 0;
     for turn in events.chunk_by(|_, next| !is_turn_start(next)) {
         let events = turn.iter().map(|event| event.encode_to_vec().into()).collect();
