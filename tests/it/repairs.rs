@@ -70,7 +70,7 @@ fn retry_all(node: &Node) -> Result<()> {
     assert_eq!(retry(node, "down")?["relatives"], json!(["down-child"]));
     assert_eq!(retry(node, "up-child")?["relatives"], json!(["up"]));
     let refusal = retry(node, "compensates").map_err(|error| error.to_string()).unwrap_err();
-    assert!(refusal.contains("caught the failure"), "{refusal}");
+    assert!(refusal.contains("may have undone earlier steps"), "{refusal}");
     let events = history(node, "compensates")?;
     let charge = events.iter().find_map(|event| event["number"].as_u64()).unwrap_or_default();
     retry(node, &format!("compensates --from {charge}")).map(drop)

@@ -199,15 +199,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
         WorkflowCommand::Show { id, client_args } => show(&client_args, &context, &id).await?,
         WorkflowCommand::Queues(args) => return queues::run(args, &context).await,
         WorkflowCommand::History { id, client_args } => {
-            let client = client_args.runtime.client(&context)?;
-            let history =
-                GetWorkflowHistory::call(&client, [COMPONENT, &id]).send(&what(&id)).await?;
-            match client_args.output.format() {
-                format @ OutputFormat::Table => {
-                    output::rows(format, &EVENTS, &retries::folded(&history.events))
-                }
-                format => output::rows(format, &EVENTS, &history.events),
-            }
+            history(&client_args, &context, &id).await?
         }
         WorkflowCommand::Start(args) => start::run(args, &context).await?,
         WorkflowCommand::Rerun { id, from, new_id, input, client_args } => {
@@ -253,6 +245,18 @@ async fn show(client_args: &ClientArgs, context: &Context, id: &str) -> Result<(
     let query = StatusQuery { waits: Some(true).into(), ..StatusQuery::default() };
     let found = GetWorkflow::call(&client, [COMPONENT, id]).query(&query).send(&what(id)).await?;
     output::detail(client_args.output.format(), "instanceID", &Json::of(&found));
+    Ok(())
+}
+
+async fn history(client_args: &ClientArgs, context: &Context, id: &str) -> Result<(), Failure> {
+    let client = client_args.runtime.client(context)?;
+    let history = GetWorkflowHistory::call(&client, [COMPONENT, id]).send(&what(id)).await?;
+    match client_args.output.format() {
+        format @ OutputFormat::Table => {
+            output::rows(format, &EVENTS, &retries::folded(&history.events))
+        }
+        format => output::rows(format, &EVENTS, &history.events),
+    }
     Ok(())
 }
 

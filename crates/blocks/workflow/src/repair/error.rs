@@ -15,7 +15,7 @@ pub enum RetryError {
     Outdated,
     /// The code has reacted to the failure, perhaps by undoing earlier steps.
     #[error(
-        "its code caught the failure of {failed} and went on with {next}, which may have undone earlier steps: \
+        "after {failed} had failed, its code went on with {next}, which may have undone earlier steps: \
          read its history, and choose with --from the first step that must run again"
     )]
     Handled {

@@ -41,15 +41,17 @@ impl Past {
         Self { steps: Steps::of(&events), events, stored, end }
     }
 
-    /// The plan for the steps that have caused the instance's `error`.
+    /// The plan for the steps that have caused the instance's `error`, and for the other failed branches of their fan-out.
     pub(super) fn plan(&self, error: &TaskFailureDetails) -> Result<Plan, RetryError> {
         let cut = self.before_failing_turn();
-        let (mut open, handled): (Vec<_>, Vec<_>) =
+        let latest = self.latest_turn(cut);
+        let (open, handled): (Vec<_>, Vec<_>) =
             self.final_failures(cut).partition(|(_, step)| self.next_after(step, cut).is_none());
         let is_quoted = |step: &Step| self.error_of(step).is_some_and(|it| quotes(error, it));
-        if !open.iter().any(|(_, step)| is_quoted(step)) {
-            // Java's error for a fan-out only counts the failures.
-            let blames_some_step = error.error_type.contains("TaskFailed");
+        // Java's error for a fan-out only counts the failures.
+        let blames_some_step = error.error_type.contains("TaskFailed");
+        let is_last_cause = |step: &Step| step.began >= latest && is_quoted(step);
+        if !open.iter().any(|(_, step)| is_last_cause(step)) {
             let cause = handled.iter().rev().find(|(_, step)| is_quoted(step));
             let cause = cause.or(handled.last().filter(|_| blames_some_step && open.is_empty()));
             if let Some((_, step)) = cause {
@@ -57,9 +59,17 @@ impl Past {
                 let failed = describe(&self.events[step.position]);
                 return Err(RetryError::Handled { failed, next: describe(&self.events[next]) });
             }
-            open.retain(|(_, step)| blames_some_step || !self.may_have_gone_on(step));
         }
-        Ok(Plan { cut, again: open.into_iter().map(|(number, _)| number).collect(), chosen: None })
+        // Code may raise an error of its own for that of a step.
+        let may_be_cause = |step: &Step| {
+            let was_seen = self.end.is_none() || step.outcome < self.end;
+            step.began >= latest && was_seen && (blames_some_step || !self.may_have_gone_on(step))
+        };
+        let has_cause = open.iter().any(|(_, step)| is_quoted(step) || may_be_cause(step));
+        let again = open
+            .into_iter()
+            .filter(|(_, step)| has_cause && (step.began >= latest || is_quoted(step)));
+        Ok(Plan { cut, again: again.map(|(number, _)| number).collect(), chosen: None })
     }
 
     /// The plan for going on from the step `from`.
@@ -77,8 +87,10 @@ impl Past {
             Some(position) => turn_start(&self.events, position),
             None => self.before_failing_turn(),
         };
-        let open =
-            self.final_failures(cut).filter(|(_, step)| self.next_after(step, cut).is_none());
+        let latest = self.latest_turn(cut);
+        let open = self
+            .final_failures(cut)
+            .filter(|(_, step)| step.began >= latest && self.next_after(step, cut).is_none());
         let again = open.map(|(number, _)| number).chain([chosen]).collect();
         Ok(Plan { cut, again, chosen: Some(chosen) })
     }
@@ -117,12 +129,26 @@ impl Past {
         self.steps.advance_after(step.outcome?).filter(|position| *position < cut)
     }
 
-    /// Whether an event has arrived after the failure of `step`. Code that has caught the failure may have waited for that event, and
-    /// the SDKs for JavaScript and Java store no step for such a wait.
+    /// Where the last turn before `cut` begins in which the code has done something new.
+    ///
+    /// The code may have given up a step that is older, as after a timeout. So such a step is retried only if the error names it.
+    fn latest_turn(&self, cut: usize) -> usize {
+        let last = self.steps.advances.iter().rfind(|position| **position < cut);
+        last.map_or(0, |position| turn_start(&self.events, *position))
+    }
+
+    /// Whether the code may have turned away from `step` without starting another: a timer of its own has fired before the failure,
+    /// or an event has arrived after it. The SDKs for JavaScript and Java store no step for the wait for an event.
     fn may_have_gone_on(&self, step: &Step) -> bool {
-        let seen = &self.events[..self.end.unwrap_or(self.stored)];
-        let later = step.outcome.and_then(|outcome| seen.get(outcome..)).unwrap_or_default();
-        later.iter().any(|event| matches!(event.event_type, Some(EventType::EventRaised(_))))
+        let Some(outcome) = step.outcome else { return false };
+        let is_timeout = |event: &HistoryEvent| match &event.event_type {
+            Some(EventType::TimerFired(fired)) => self.steps.is_advance(fired.timer_id),
+            _ => false,
+        };
+        let is_event =
+            |event: &HistoryEvent| matches!(event.event_type, Some(EventType::EventRaised(_)));
+        let later = self.events.get(outcome..self.end.unwrap_or(self.stored)).unwrap_or_default();
+        self.events[step.began..outcome].iter().any(is_timeout) || later.iter().any(is_event)
     }
 
     /// Why `step` has failed, if it has.
@@ -147,4 +173,97 @@ pub(super) fn quotes(error: &TaskFailureDetails, cause: &TaskFailureDetails) -> 
     let message = &cause.error_message;
     let start = &message[..message.floor_char_boundary(QUOTED_BYTES_MAX)];
     !start.is_empty() && error.error_message.contains(start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Past;
+    use crate::{
+        RetryError,
+        turn::{event, failure},
+    };
+    use outrigger_proto::workflows::{
+        self as pb, history_event::EventType, timer_created_event::Origin,
+    };
+
+    /// `|` begins a turn. `1a` starts the activity `a` as step 1, and `1+` and `1-` end it; its error is `a is down`. `2t` is a timer,
+    /// `2r` the pause before a retry of `a`, `2u` a timer without a purpose, and `2!` fires them.
+    fn past(words: &str) -> Past {
+        let words: Vec<&str> = words.split(' ').collect();
+        let timer = |origin| {
+            EventType::TimerCreated(pb::TimerCreatedEvent { origin, ..Default::default() })
+        };
+        let events = words.iter().map(|word| {
+            let (id, rest) = word.split_at(1);
+            let number = id.parse().unwrap_or(-1);
+            let name = words.iter().find_map(|it| it.strip_prefix(id)).unwrap();
+            let event_type = match (id, rest) {
+                ("|", _) => EventType::WorkflowStarted(Default::default()),
+                ("#", _) => EventType::EventRaised(Default::default()),
+                (".", _) => EventType::ExecutionCompleted(Default::default()),
+                (_, "t") => timer(Some(Origin::CreateTimer(Default::default()))),
+                (_, "r") => timer(Some(Origin::ActivityRetry(pb::TimerOriginActivityRetry {
+                    task_execution_id: "a".to_owned(),
+                }))),
+                (_, "u") => timer(None),
+                (_, "!") => {
+                    EventType::TimerFired(pb::TimerFiredEvent { timer_id: number, fire_at: None })
+                }
+                (_, "+") => EventType::TaskCompleted(pb::TaskCompletedEvent {
+                    task_scheduled_id: number,
+                    ..Default::default()
+                }),
+                (_, "-") => EventType::TaskFailed(pb::TaskFailedEvent {
+                    task_scheduled_id: number,
+                    failure_details: Some(failure("Down", format!("{name} is down"))),
+                    ..Default::default()
+                }),
+                _ => EventType::TaskScheduled(pb::TaskScheduledEvent {
+                    name: name.to_owned(),
+                    task_execution_id: name.to_owned(),
+                    ..Default::default()
+                }),
+            };
+            event(number, 0, event_type)
+        });
+        Past::new(events.collect(), words.len())
+    }
+
+    #[test]
+    fn which_steps_run_again_unasked() {
+        for (what, words, error, expected) in [
+            ("uncaught", "| 1a | 1- .", "a is down", Some(&[1][..])),
+            ("wrapped", "| 1a | 1- .", "own", Some(&[1])),
+            ("a branch fails later", "| 1a 2b | 1- . 2-", "a is down", Some(&[1, 2])),
+            ("a policy", "| 1a | 1- 2r | 2! 3a | 3- .", "a is down", Some(&[3])),
+            ("attempts follow", "| 1a 2b | 2- 1- 3r | 3! 4a | 4+ .", "b is down", Some(&[2])),
+            ("in an older SDK", "| 1a 2b | 2- | 1- 3u | 3! 4a | 4+ .", "own", Some(&[2])),
+            ("an attempt is due", "| 1a 2b | 1- 3r | 2- .", "b is down", Some(&[2])),
+            ("awaited late", "| 1a 2b | 2+ 3c | 3+ | 1- .", "a is down", Some(&[1])),
+            ("the compensation fails", "| 1a | 1- 2b | 2- .", "a is down, b is down", Some(&[2])),
+            ("compensated", "| 1a | 1- 2b | 2+ .", "a is down", None),
+            ("without waiting", "| 1a | 1- 2b . 2+", "a is down", None),
+            ("and a branch fails", "| 1a 2b | 1- 3c | 2- 3+ .", "a is down, b is down", None),
+            ("ignored", "| 1a | 1- 2b | 2+ .", "own", Some(&[])),
+            ("replaced by an event", "| 1a | 1- | # .", "own", Some(&[])),
+            ("timed out", "| 1a 2t | 2! 1- .", "own", Some(&[])),
+            ("timed out earlier", "| 1a 2t | 2! . 1-", "own", Some(&[])),
+            ("replaced by another", "| 1a 2t | 2! 3b | 1- | 3- .", "b is down", Some(&[3])),
+        ] {
+            let again = match past(words).plan(&failure("Error", error.to_owned())) {
+                Err(RetryError::Handled { .. }) => None,
+                plan => Some(Vec::from_iter(plan.unwrap().again)),
+            };
+            assert_eq!(again.as_deref(), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_chosen_step_discards_only_what_began_after_its_last_attempt() {
+        let past = past("| 1a 2b | 1- 3r | 3! 4a | 4- | 2+ 5c | 5+ .");
+        for from in [1, 4] {
+            let plan = past.plan_from(from).unwrap();
+            assert_eq!((plan.cut, plan.chosen), (11, Some(4)));
+        }
+    }
 }

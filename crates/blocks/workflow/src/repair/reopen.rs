@@ -497,7 +497,7 @@ impl<'a> Edit<'a> {
                 message.sender.clone_from(&keys.app);
             }
             let to = Keys::new(&app, &instance);
-            writes.extend(to.enqueue_writes(&message));
+            writes.extend(to.enqueue_writes_in(before.lane(), &message));
             writes.push(to.notice_write());
         }
         Reopened {
@@ -538,7 +538,8 @@ fn record_writes(keys: &Keys, before: &Instance, mut record: Instance) -> Vec<Wr
     if !before.offers.is_empty() {
         writes.push(keys.offers_write(record.offers.len(), false));
     }
-    writes.extend([put(keys.record.clone(), &record), keys.mark_write(), keys.notice_write()]);
+    writes.push(put(keys.record.clone(), &record));
+    writes.extend([keys.mark_write_in(record.lane()), keys.notice_write()]);
     writes
 }
 

@@ -19,6 +19,8 @@ pub(super) struct Step {
     pub(super) kind: Kind,
     /// The position of the event that starts it.
     pub(super) position: usize,
+    /// The same for its first attempt under a retry policy.
+    pub(super) began: usize,
     /// The position of the event that ends it.
     pub(super) outcome: Option<usize>,
     pub(super) has_failed: bool,
@@ -66,6 +68,7 @@ impl Steps {
             if !is_action(event) {
                 continue;
             }
+            let mut began = position;
             let is_retry = match &event.event_type {
                 Some(EventType::TimerCreated(timer)) if timer.origin.is_none() => {
                     unexplained_timers.push(position);
@@ -74,13 +77,18 @@ impl Steps {
                 Some(EventType::TimerCreated(timer)) => {
                     steps.link_pause(&failed, timer.origin.as_ref(), position)
                 }
-                _ => steps.link_attempt(&mut failed, events, position),
+                _ => {
+                    let first = steps.link_attempt(&mut failed, events, position);
+                    began = first.unwrap_or(position);
+                    first.is_some()
+                }
             };
             steps.advances.extend((!is_retry).then_some(position));
             if let Some(kind) = kind_of(event) {
                 let step = Step {
                     kind,
                     position,
+                    began,
                     outcome: None,
                     has_failed: false,
                     retried_at: None,
@@ -113,28 +121,25 @@ impl Steps {
         true
     }
 
-    /// The same for a step that repeats the name and the input of one that has failed.
+    /// The same for a step that repeats the name and the input of one that has failed. Returns where it has [begun](Step::began).
     fn link_attempt(
         &mut self,
         failed: &mut Failed<'_>,
         events: &[HistoryEvent],
         position: usize,
-    ) -> bool {
+    ) -> Option<usize> {
         let event = &events[position];
-        let Some(same) = call_of(event).and_then(|call| failed.by_call.get_mut(&call)) else {
-            return false;
-        };
+        let same = failed.by_call.get_mut(&call_of(event)?)?;
         // The branches of a fan-out may all have one name and one input.
         let own = failed.by_id.get(id_of(event));
         let has_pause = |number: &i32| self.by_number[number].retried_at.is_some();
         let at = same.iter().rposition(|number| Some(number) == own);
         let at = at.or_else(|| same.iter().position(has_pause)).or(same.len().checked_sub(1));
-        let Some(step) = at.and_then(|at| self.by_number.get_mut(&same.remove(at))) else {
-            return false;
-        };
+        let step = self.by_number.get_mut(&same.remove(at?))?;
+        let began = if step.retried_at.is_some() { step.began } else { position };
         step.retried_at.get_or_insert(position);
         step.next_attempt = Some(event.event_id);
-        true
+        Some(began)
     }
 
     /// Some SDKs do not say what a timer is for. It is the pause before a further attempt if it is set in the turn of such a failure.
@@ -159,6 +164,12 @@ impl Steps {
             number = next;
         }
         number
+    }
+
+    /// Whether the step `number` is an advance.
+    pub(super) fn is_advance(&self, number: i32) -> bool {
+        let step = self.by_number.get(&number);
+        step.is_some_and(|step| self.advances.binary_search(&step.position).is_ok())
     }
 
     /// The position of the first advance after `position`.

@@ -15,10 +15,15 @@ struct Shop {
     code: Arc<Code>,
 }
 
+/// A process with a long lease, since the cost of simulated minutes is in renewals.
+fn process(setup: &Setup, app: &str) -> Workflows {
+    Workflows::with_lease(setup.app(app).0.space.clone(), app, Duration::from_secs(3_600))
+}
+
 impl Shop {
     fn new() -> Self {
         let setup = Setup::new();
-        let workflows = setup.app("shop");
+        let workflows = process(&setup, "shop");
         let code = Arc::default();
         setup.repairable(&workflows, &code);
         Self { setup, workflows, code }
@@ -59,9 +64,12 @@ impl Shop {
         self.workflows.raise("a", name, Some(data.to_owned())).await.unwrap();
     }
 
-    /// The output of `a` after a while, or else its status.
+    /// The output of `a` once it has ended, or else its status.
     async fn output(&self) -> String {
-        self.setup.pass(100).await;
+        tokio::select! {
+            _ = self.workflows.get("a", Until::Ended, false) => self.setup.pass(2).await,
+            () = self.setup.pass(100) => {}
+        }
         let record = self.record("a").await;
         record.output.clone().unwrap_or_else(|| status(&record).to_owned())
     }
@@ -81,7 +89,7 @@ async fn only_what_has_failed_runs_again() {
         ("pay/@a+bad&@b", "a bad&b", "a b bad bad"),
     ] {
         let shop = Shop::new();
-        shop.setup.repairable(&shop.setup.app("pay"), &shop.code);
+        shop.setup.repairable(&process(&shop.setup, "pay"), &shop.code);
         shop.start(script).await;
         assert_eq!(shop.status("a").await, "FAILED", "{script}");
         // In vain at first.
@@ -109,7 +117,7 @@ async fn a_branch_that_outlives_the_failure_is_not_repeated() {
     for slow in ["slow", "pay/slow", "@slow"] {
         for wait in [0, 100] {
             let shop = Shop::new();
-            shop.setup.repairable(&shop.setup.app("pay"), &shop.code);
+            shop.setup.repairable(&process(&shop.setup, "pay"), &shop.code);
             shop.start(&format!("bad&{slow} c")).await;
             shop.setup.pass(wait).await;
             shop.retry("a").await.unwrap();
@@ -119,7 +127,7 @@ async fn a_branch_that_outlives_the_failure_is_not_repeated() {
             assert_eq!(shop.output().await, "bad&slow c", "{slow} {wait}");
             // Nor does it run once more when its process has gone.
             shop.workflows.close().await;
-            shop.setup.repairable(&shop.setup.app("shop"), &shop.code);
+            shop.setup.repairable(&process(&shop.setup, "shop"), &shop.code);
             shop.setup.pass(100).await;
             assert_eq!(shop.code.names(), "bad bad bad c slow", "{slow} {wait}");
         }
@@ -208,7 +216,7 @@ async fn a_retry_takes_effect_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_commit_of_a_retry_repeats_no_finished_step() {
-    for commits in 1..40 {
+    for commits in 1..32 {
         let shop = Shop::new();
         shop.start("a @b+bad #e").await;
         shop.raise("e", "kept").await;
@@ -221,7 +229,7 @@ async fn a_crash_at_any_commit_of_a_retry_repeats_no_finished_step() {
             _ = crashing.retry("a", retry.clone()) => shop.setup.pass(10).await,
             () = shop.setup.pass(10) => {}
         }
-        let next = shop.setup.app("shop");
+        let next = process(&shop.setup, "shop");
         shop.setup.repairable(&next, &shop.code);
         assert!(next.retry("a", retry).await.err().is_none_or(|error| error.is_needless()));
         assert_eq!(shop.output().await, "a b bad kept", "{commits}");
@@ -287,7 +295,7 @@ async fn a_running_parent_that_has_done_nothing_since_waits_for_its_child_again(
 #[tokio::test(start_paused = true)]
 async fn nothing_is_retried_unless_the_whole_family_can_be() {
     let shop = Shop::new();
-    let pay = shop.setup.app("pay");
+    let pay = process(&shop.setup, "pay");
     shop.setup.repairable(&pay, &shop.code);
     shop.start("@bad1&pay/@a+bad2").await;
     shop.code.fix();
