@@ -178,6 +178,7 @@ async fn timers_stand_still_and_retention_starts_over() {
     assert_eq!(shop.output().await, "FAILED");
     assert_eq!(shop.record("a").await.failure.unwrap().error_type, "Timeout");
     // The timer of `slow` starts over, and its result has been kept.
+    shop.setup.pass(50).await;
     shop.retry_from(3).await.unwrap();
     shop.setup.pass(200).await;
     assert_eq!(shop.output().await, "bad slow");
@@ -229,7 +230,7 @@ async fn a_crash_at_any_commit_of_a_retry_repeats_no_finished_step() {
             _ = crashing.retry("a", retry.clone()) => shop.setup.pass(10).await,
             () = shop.setup.pass(10) => {}
         }
-        let next = process(&shop.setup, "shop");
+        let next = shop.setup.app("shop");
         shop.setup.repairable(&next, &shop.code);
         assert!(next.retry("a", retry).await.err().is_none_or(|error| error.is_needless()));
         assert_eq!(shop.output().await, "a b bad kept", "{commits}");
