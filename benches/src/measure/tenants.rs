@@ -12,6 +12,7 @@ use dapr_durabletask::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_tests::http;
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 use tonic::transport::Channel;
 
 const CONFIGURATION: &str = "
@@ -40,15 +41,19 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         runtime()?.block_on(fill(&home, count))?;
         let (server, grpc) = outrigger_grpc(&home, &FLAGS)?;
         let measured = runtime()?.block_on(measure(&server, grpc));
-        let [found, started] = measured.with_context(|| server.log())?;
-        for (what, took) in [
+        let [found, slowest] = measured.with_context(|| server.log())?;
+        for (what, wait) in [
             ("another's that was queued last, from the first worker after a restart", found),
-            ("the slowest of 20 new ones of others, from its start", started),
+            ("the slowest of 20 new ones of others, from its start request", slowest),
         ] {
-            let question =
-                format!("{count} queued instances of a tenant, with {setting}: {what} to its end");
-            let figure = Figure::new(&question, time(took.as_nanos() as f64));
-            figures.push(figure.goal("under 1 s", took < GOAL));
+            let question = format!(
+                "{count} queued instances of a tenant, with {setting}: {what} to its first turn"
+            );
+            let [begun, ended] = [wait.begun, wait.ended].map(|it| time(it.as_nanos() as f64));
+            let beside =
+                format!("{} of the backlog began meanwhile; to its end: {ended}", wait.passed);
+            let figure = Figure::new(&question, begun).beside(beside);
+            figures.push(figure.goal("under 1 s", wait.begun < GOAL));
         }
     }
     Ok(figures)
@@ -84,14 +89,51 @@ async fn fill(home: &Folder, count: u64) -> Result<()> {
     server.stop()
 }
 
-/// Connects a worker. Returns how long the small tenant's queued instance takes, and the longest time of new instances.
-async fn measure(server: &Server, grpc: u16) -> Result<[Duration; 2]> {
+/// How long an instance of a small tenant has taken.
+#[derive(Default)]
+struct Wait {
+    begun: Duration,
+    ended: Duration,
+    /// How many instances of the large tenant began while it waited for its first turn.
+    passed: u64,
+}
+
+/// What the worker has seen.
+#[derive(Default)]
+struct Seen {
+    /// How many instances of the large tenant have begun.
+    large: u64,
+    /// When the latest instance of a small tenant began, and `large` at that time.
+    small: Option<(Instant, u64)>,
+}
+
+/// Connects a worker. Returns the waits of the small tenant's queued instance, and of the slowest new instance.
+async fn measure(server: &Server, grpc: u16) -> Result<[Wait; 2]> {
     let channel = connect(grpc).await?;
     let mut worker = TaskHubGrpcWorker::new(&format!("http://127.0.0.1:{grpc}"));
-    let import = |context: OrchestrationContext| async move {
-        context.call_activity("step", ()).await?;
-        context.call_activity("step", ()).await?;
-        Ok(Some("true".to_owned()))
+    let (log, seen) = watch::channel(Seen::default());
+    let import = move |context: OrchestrationContext| {
+        let log = log.clone();
+        async move {
+            let is_large = context.input::<serde_json::Value>()?["tenant"] == "large";
+            if !context.is_replaying() {
+                log.send_modify(|seen| match is_large {
+                    true => seen.large += 1,
+                    false => seen.small = Some((Instant::now(), seen.large)),
+                });
+            }
+            context.call_activity("step", ()).await?;
+            context.call_activity("step", ()).await?;
+            Ok(Some("true".to_owned()))
+        }
+    };
+    let wait_since = |since: Instant, large_before: u64| {
+        let (begun, large) = seen.borrow().small.context("no small instance has begun")?;
+        anyhow::Ok(Wait {
+            begun: begun - since,
+            ended: since.elapsed(),
+            passed: large - large_before,
+        })
     };
     worker.registry_mut().add_named_orchestrator("import", import);
     worker.registry_mut().add_named_activity("step", |_, _| async {
@@ -101,14 +143,16 @@ async fn measure(server: &Server, grpc: u16) -> Result<[Duration; 2]> {
     let connected = Instant::now();
     drop(tokio::spawn(async move { worker.start(Default::default()).await }));
     wait_for_end(&channel, "small").await?;
-    let found = connected.elapsed();
-    let mut slowest = Duration::ZERO;
+    let found = wait_since(connected, 0)?;
+    let mut slowest = Wait::default();
     for number in 0..OTHERS {
         let id = format!("other-{number}");
-        let begun = Instant::now();
+        let large_before = seen.borrow().large;
+        let requested = Instant::now();
         start(&channel, &id, &id).await?;
         wait_for_end(&channel, &id).await?;
-        slowest = slowest.max(begun.elapsed());
+        let wait = wait_since(requested, large_before)?;
+        slowest = std::cmp::max_by_key(slowest, wait, |it| it.begun);
     }
     let path = "/v1.0-alpha1/workflows/queues?name=import&key=large";
     let left = http::send(server.port, "GET", path, &[], b"")?.json();
