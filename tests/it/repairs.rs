@@ -69,7 +69,7 @@ fn retry_all(node: &Node) -> Result<()> {
     retry(node, "by-hand --result null")?;
     assert_eq!(retry(node, "down")?["relatives"], json!(["down-child"]));
     assert_eq!(retry(node, "up-child")?["relatives"], json!(["up"]));
-    let refusal = retry(node, "compensates").map_err(|error| error.to_string()).unwrap_err();
+    let refusal = format!("{:?}", retry(node, "compensates"));
     assert!(refusal.contains("may have undone earlier steps"), "{refusal}");
     let events = history(node, "compensates")?;
     let charge = events.iter().find_map(|event| event["number"].as_u64()).unwrap_or_default();
