@@ -10,7 +10,8 @@ use super::{
 };
 use crate::{
     hub::Hub,
-    tables::{INSTANCES, Keys, Mark, put},
+    restored::moved,
+    tables::{INSTANCES, Instance, Keys, Mark, put},
 };
 use futures_util::{StreamExt, future::try_join_all, stream};
 use outrigger_kernel::{Deadline, sandbox::InFlight};
@@ -211,13 +212,8 @@ impl Hub {
                     break;
                 }
                 Some(_) => {
-                    let mut record = before.clone();
-                    record.flow.iter_mut().for_each(|flow| flow.reach(Stage::Admitted, now_us));
-                    let writes = self.flows.writes(keys, Some(&before), &record);
+                    let writes = self.admission_writes(keys, &before, now_us);
                     writes.into_iter().for_each(|write| tx.write(write));
-                    tx.write(put(keys.record.clone(), &record));
-                    tx.write(keys.mark_write_in(record.lane()));
-                    tx.write(keys.notice_write());
                     passed.admitted += 1;
                 }
                 // A runtime of release 0.4 has changed the record.
@@ -226,6 +222,27 @@ impl Hub {
             passed.removed += 1;
         }
         Ok(passed)
+    }
+
+    /// The writes that give a queued instance a place, and wake it.
+    fn admission_writes(&self, keys: &Keys, queued: &Instance, now_us: u64) -> Vec<Write> {
+        let mut record = queued.clone();
+        let mut waited_us = 0;
+        if let Some(standing) = &mut record.flow {
+            waited_us = now_us.saturating_sub(standing.since_us);
+            standing.reach(Stage::Admitted, now_us);
+        }
+        let mut writes = self.flows.writes(keys, Some(queued), &record);
+        // Only a retried or rerun instance has timers here. Its steps must not time out for having been queued.
+        writes.extend(queued.timers.iter().map(|timer| Write::Delete { key: keys.timer(*timer) }));
+        for timer in &mut record.timers {
+            timer.due_us = moved(timer.due_us, waited_us.cast_signed());
+            writes.push(keys.timer_write(*timer));
+        }
+        writes.push(put(keys.record.clone(), &record));
+        writes.push(keys.mark_write_in(record.lane()));
+        writes.push(keys.notice_write());
+        writes
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Lane {
 pub struct Standing {
     #[prost(message, required, tag = "1")]
     pub(crate) lane: Lane,
-    /// The [ids](Group::id) of the groups in which its ancestors had places when they started their children.
+    /// The [ids](Group::id) of the groups of its ancestors.
     #[prost(fixed64, repeated, tag = "2")]
     ancestors: Vec<u64>,
     /// The start of its own key. `None` if it has only inherited a lane.
@@ -160,8 +160,10 @@ impl Instance {
     /// What the instances that it starts, and the activities that it asks other apps for, inherit. It is an instance of `app`.
     pub(crate) fn heritage(&self, app: &str) -> Option<Box<Standing>> {
         let own = self.flow.as_ref()?;
-        let mut ancestors = own.ancestors.clone();
-        if matches!(own.stage(), Stage::Admitted | Stage::Free) {
+        // Without a parent, no instance that it descends from waits for it.
+        let mut ancestors = if self.parent.is_some() { own.ancestors.clone() } else { Vec::new() };
+        // Also if it has no place yet, as when a retry starts a child again: it may get one before the child does.
+        if self.has_key() && own.stage() != Stage::Nested {
             ancestors.extend(self.group().map(|group| group.id(app)));
         }
         ancestors.drain(..ancestors.len().saturating_sub(ANCESTORS_MAX));

@@ -68,7 +68,7 @@ impl Runner {
         let now_us = self.hub.now_us();
         if record.timers.iter().any(|timer| timer.number == START_TIMER && timer.due_us > now_us) {
             None
-        } else if self.is_unstored() || record.started_us > 0 {
+        } else if self.is_unstored() || record.started_us > 0 || record.retries() > 0 {
             Some(self.hub.flows.arrival(now_us))
         } else {
             Some(record.created_us.max(record.scheduled_us))

@@ -2,7 +2,7 @@
 
 use super::{Setup, end, start};
 use crate::{
-    Instance, Limit, Limits, Rerun, Start, Until, Work, WorkflowBlock, Workflows,
+    Instance, Limit, Limits, Rerun, Retry, Start, Until, Work, WorkflowBlock, Workflows,
     api::problems::{backlog, gauges, problems},
     flow::tables::{GATES, PLACES, QUEUED},
     read::record,
@@ -206,6 +206,26 @@ async fn scheduled_starts_and_reruns_queue_when_they_are_due() {
     assert_eq!(*setup.log.runs.lock().unwrap(), 1);
     finish(&workflows, "a1").await;
     assert_eq!(end(&workflows, "copy").await.0, "Completed");
+    assert_no_rows(&setup, &workflows).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_waits_for_a_place_and_its_timeouts_wait_too() {
+    let setup = Setup::new();
+    let workflows = setup.app("shop");
+    configure(&workflows, &[("order", "{concurrency: 1}")]);
+    let code = std::sync::Arc::default();
+    setup.repairable(&workflows, &code);
+    workflows.start(start("failed", "order", "bad~60")).await.unwrap();
+    workflows.start(start("next", "order", "#go")).await.unwrap();
+    assert_eq!(end(&workflows, "failed").await.0, "Failed");
+    code.fix();
+    workflows.retry("failed", Retry::default()).await.unwrap();
+    setup.pass(600).await;
+    assert_eq!(code.names(), "bad");
+    assert_eq!(queues(&workflows).await, [" 1 1 concurrency"]);
+    finish(&workflows, "next").await;
+    assert_eq!(end(&workflows, "failed").await.0, "Completed");
     assert_no_rows(&setup, &workflows).await;
 }
 
