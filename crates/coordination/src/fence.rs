@@ -5,7 +5,7 @@
 
 use crate::{Groups, Locks};
 use outrigger_keyspace::{Space, TransactError, Tx};
-use std::{fmt, sync::Arc};
+use std::fmt;
 
 /// A condition on a commit: that a lock is held with this token, or a slot owned in this epoch, until the commit.
 ///
@@ -62,7 +62,7 @@ impl Fence {
             Claim::Lock { locks, .. } => locks.space(),
             Claim::Slot { groups, .. } => groups.space(),
         };
-        Arc::ptr_eq(own.engine(), space.engine())
+        own.has_same_keys(space)
     }
 
     /// Whether the lock or slot is still owned. Call it in the transaction to protect, which then commits only if that

@@ -45,6 +45,11 @@ pub trait KeySpace: Send + Sync + 'static {
         None
     }
 
+    /// The engine that has the same keys, if this is a view that only changes how values are stored, as encryption does.
+    fn beneath(&self) -> Option<&Arc<dyn KeySpace>> {
+        None
+    }
+
     /// The engine's kind and current status.
     fn status(&self) -> Status;
 

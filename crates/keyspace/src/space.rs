@@ -71,9 +71,17 @@ impl Space {
     }
 
     /// This space as `view` shows it. Both know the same about outages and holds.
-    pub(crate) fn through(&self, view: Arc<dyn KeySpace>) -> Self {
+    #[must_use]
+    pub fn through(&self, view: Arc<dyn KeySpace>) -> Self {
         self.availability.whole.get_or_init(|| Arc::clone(&self.engine));
         Self { engine: view, ..self.clone() }
+    }
+
+    /// Whether a key means the same row in `other`, so that one commit can serve both.
+    #[must_use]
+    pub fn has_same_keys(&self, other: &Self) -> bool {
+        let [own, other] = [&self.engine, &other.engine].map(|it| it.beneath().unwrap_or(it));
+        Arc::ptr_eq(own, other)
     }
 
     /// The whole store, of which this space may be [a part](crate::Prefixed).

@@ -216,7 +216,7 @@ impl Keys {
     }
 
     fn receipt_in(&self, space: &Space, key: Bytes, write: Option<Write>) -> Option<Receipt> {
-        Arc::ptr_eq(space.engine(), self.space.engine()).then(|| Receipt {
+        space.has_same_keys(&self.space).then(|| Receipt {
             keys: self.clone(),
             key,
             write: write.map(Box::new),

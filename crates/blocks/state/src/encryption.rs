@@ -9,25 +9,14 @@
 //! so too. There, a store without keys can hold any bytes, and still never returns ciphertext as a value.
 
 use crate::{Change, Item, Set};
-use aws_lc_rs::aead::{
-    AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
-};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use std::{fmt, sync::Arc};
+pub use outrigger_cipher::EncryptionKey;
+use outrigger_cipher::{KEY_NAME_BYTES_MAX, OVERHEAD_BYTES};
 
 const SEPARATOR: &str = "||";
-const TAG_BYTES: usize = 16;
-const KEY_NAME_BYTES_MAX: usize = 512;
 /// In the key space, what stands before the content type of an encrypted value.
 const MARK: &str = "application/vnd.outrigger.encrypted;";
-
-/// A named AES key. Its `Debug` form shows only the name.
-#[derive(Clone)]
-pub struct EncryptionKey {
-    name: Arc<str>,
-    cipher: Arc<LessSafeKey>,
-}
 
 /// How the values of one store are encrypted. The default is that of an embedded store without keys.
 #[derive(Clone, Debug, Default)]
@@ -60,56 +49,16 @@ pub enum EncryptionError {
     Failed,
 }
 
-impl EncryptionKey {
-    /// The key of 128, 192 or 256 bits in `hex`. `None` for any other text, or a name of more than 512 bytes.
-    #[must_use]
-    pub fn from_hex(name: &str, hex: &str) -> Option<Self> {
-        let algorithm = match hex.len() {
-            _ if name.len() > KEY_NAME_BYTES_MAX => return None,
-            32 => &AES_128_GCM,
-            48 => &AES_192_GCM,
-            64 => &AES_256_GCM,
-            _ => return None,
-        };
-        let digit = |byte: u8| char::from(byte).to_digit(16);
-        let byte = |pair: &[u8]| u8::try_from(digit(pair[0])? * 16 + digit(pair[1])?).ok();
-        let bytes: Vec<u8> = hex.as_bytes().chunks_exact(2).map(byte).collect::<Option<_>>()?;
-        let cipher = LessSafeKey::new(UnboundKey::new(algorithm, &bytes).ok()?);
-        Some(Self { name: name.into(), cipher: Arc::new(cipher) })
-    }
-
-    pub(crate) fn encrypt(&self, plain: &[u8]) -> Option<Bytes> {
-        // Not from the `World`, whose numbers can be predicted and, under a seed, repeat.
-        let mut nonce = [0; NONCE_LEN];
-        aws_lc_rs::rand::fill(&mut nonce).ok()?;
-        let mut sealed = Vec::with_capacity(NONCE_LEN + plain.len() + TAG_BYTES);
-        sealed.extend_from_slice(&nonce);
-        sealed.extend_from_slice(plain);
-        let (nonce, content) = (Nonce::assume_unique_for_key(nonce), &mut sealed[NONCE_LEN..]);
-        let tag = self.cipher.seal_in_place_separate_tag(nonce, Aad::empty(), content).ok()?;
-        sealed.extend_from_slice(tag.as_ref());
-        Some((STANDARD.encode(sealed) + SEPARATOR + &self.name).into())
-    }
-
-    fn decrypt(&self, sealed: &[u8]) -> Option<Bytes> {
-        let (nonce, content) = sealed.split_first_chunk()?;
-        let (nonce, mut content) = (Nonce::assume_unique_for_key(*nonce), content.to_vec());
-        let length = self.cipher.open_in_place(nonce, Aad::empty(), &mut content).ok()?.len();
-        content.truncate(length);
-        Some(content.into())
-    }
-
-    /// Whether `data` ends as the values of this key do.
-    fn is_named_by(&self, data: &[u8]) -> bool {
-        let rest = data.strip_suffix(self.name.as_bytes());
-        rest.is_some_and(|rest| rest.ends_with(SEPARATOR.as_bytes()))
-    }
+/// The stored form of `plain`.
+pub(crate) fn encrypted(key: &EncryptionKey, plain: &[u8]) -> Result<Bytes, EncryptionError> {
+    let sealed = key.seal(plain).ok_or(EncryptionError::Failed)?;
+    Ok((STANDARD.encode(sealed) + SEPARATOR + key.name()).into())
 }
 
-impl fmt::Debug for EncryptionKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "EncryptionKey({})", self.name)
-    }
+/// Whether `data` ends as the values of `key` do.
+fn names_key(data: &[u8], key: &EncryptionKey) -> bool {
+    let rest = data.strip_suffix(key.name().as_bytes());
+    rest.is_some_and(|rest| rest.ends_with(SEPARATOR.as_bytes()))
 }
 
 impl Encryption {
@@ -126,7 +75,7 @@ impl Encryption {
                 }
                 continue;
             };
-            *data = key.encrypt(data).ok_or(EncryptionError::Failed)?;
+            *data = encrypted(key, data)?;
             if self.is_external {
                 // The system would parse a value of that type. It is also the type of a value that has none.
                 content_type.take_if(|it| it.to_ascii_lowercase().starts_with("application/json"));
@@ -155,9 +104,9 @@ impl Encryption {
     pub(crate) fn decrypt_bytes(&self, stored: &[u8]) -> Result<Bytes, EncryptionError> {
         let (sealed, name) = parse(stored).ok_or(EncryptionError::Damaged)?;
         // The tag says which key is right. Two keys can have one name, as two fields of one secret do.
-        let named = || self.keys().filter(|key| *key.name == *name);
-        let others = self.keys().filter(|key| *key.name != *name);
-        let Some(data) = named().chain(others).find_map(|key| key.decrypt(&sealed)) else {
+        let named = || self.keys().filter(|key| key.name() == name);
+        let others = self.keys().filter(|key| key.name() != name);
+        let Some(data) = named().chain(others).find_map(|key| key.open(&sealed)) else {
             return Err(match named().next() {
                 Some(_) => EncryptionError::WrongKey(name.to_owned()),
                 None => EncryptionError::MissingKey(name.to_owned()),
@@ -171,14 +120,14 @@ impl Encryption {
     pub fn is_current(&self, item: &Item) -> bool {
         let is_encrypted = self.is_encrypted(&item.data, item.content_type.as_deref());
         let Some(key) = &self.primary else { return !is_encrypted };
-        is_encrypted && parse(&item.data).is_some_and(|(sealed, _)| key.decrypt(&sealed).is_some())
+        is_encrypted && parse(&item.data).is_some_and(|(sealed, _)| key.open(&sealed).is_some())
     }
 
     /// Whether only the secondary key decrypts `stored`.
     #[must_use]
     pub fn needs_secondary(&self, stored: &[u8]) -> bool {
         let Some((sealed, _)) = parse(stored) else { return false };
-        let decrypts = |key: &EncryptionKey| key.decrypt(&sealed).is_some();
+        let decrypts = |key: &EncryptionKey| key.open(&sealed).is_some();
         !self.primary.as_ref().is_some_and(decrypts)
             && self.secondary.as_ref().is_some_and(decrypts)
     }
@@ -189,7 +138,7 @@ impl Encryption {
 
     pub(crate) fn is_encrypted(&self, data: &[u8], content_type: Option<&str>) -> bool {
         content_type.is_some_and(|it| it.starts_with(MARK))
-            || self.keys().any(|key| key.is_named_by(data))
+            || self.keys().any(|key| names_key(data, key))
             || self.keys().next().is_some() && split(data).is_some()
     }
 }
@@ -202,7 +151,7 @@ pub(crate) fn split(data: &[u8]) -> Option<(&[u8], &str)> {
         rest.strip_prefix(SEPARATOR.as_bytes()).filter(|it| it.len() <= KEY_NAME_BYTES_MAX)?;
     // A hexadecimal digest is Base64 too. Ciphertext is hexadecimal less than once in 10^18 times.
     let has_form = text.len() % 4 == 0
-        && text.len() >= (NONCE_LEN + TAG_BYTES).div_ceil(3) * 4
+        && text.len() >= OVERHEAD_BYTES.div_ceil(3) * 4
         && !text.iter().all(u8::is_ascii_hexdigit);
     has_form.then_some((text, str::from_utf8(name).ok()?))
 }

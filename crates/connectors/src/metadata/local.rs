@@ -78,6 +78,23 @@ pub(super) const TABLES: &[Table] = &[
         )],
     },
     Table {
+        title: "The storage of workflows and sagas",
+        types: "workflow.outrigger workflow.dapr",
+        keys: &[
+            used(
+                "primaryEncryptionKey secondaryEncryptionKey",
+                "the key that encrypts inputs and results, and one that only decrypts",
+            ),
+            used("allowUnencrypted", "`true` switches encryption off"),
+            used("archiveStore", "the bucket or folder to which finished histories move"),
+            used("archiveAfter", "how long after their end they move; `7d` by default, or `never`"),
+            used(
+                "archiveAccessKey archiveSecretKey archiveSessionToken archiveRegion",
+                "the login for an archive in S3",
+            ),
+        ],
+    },
+    Table {
         title: "Cron",
         types: "bindings.cron",
         keys: &[used("schedule", "when the app is called")],

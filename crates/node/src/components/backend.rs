@@ -190,7 +190,11 @@ fn decide_in_complete_build(
                 None => "this build does not serve that type, and no pluggable component offers it"
                     .to_owned(),
             });
-            Err(Unserved { why, instead: None })
+            // To go without it would switch encryption off.
+            let encrypts_workflows =
+                block == Some(Block::Workflow) && component.entry("primaryEncryptionKey").is_some();
+            let instead = encrypts_workflows.then(|| "use the type workflow.outrigger".to_owned());
+            Err(Unserved { why, instead })
         }
     }
 }

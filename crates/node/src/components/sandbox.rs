@@ -47,7 +47,9 @@ pub(super) fn confined<'a>(world: &dyn World, component: &'a Component) -> Cow<'
         "state.outrigger".clone_into(&mut component.type_name);
         component.metadata.retain(|entry| entry.name.eq_ignore_ascii_case("keyPrefix"));
     }
-    component.metadata.retain(|entry| !entry.name.to_ascii_lowercase().starts_with("claimcheck"));
+    let bucket =
+        if component.type_name.starts_with("workflow.") { "archive" } else { "claimcheck" };
+    component.metadata.retain(|entry| !entry.name.to_ascii_lowercase().starts_with(bucket));
     Cow::Owned(component)
 }
 

@@ -52,7 +52,7 @@ pub(crate) const FIELDS: &[Group] = &[
 /// The metadata entries of components, by type.
 pub(crate) const ENTRIES: &[Group] = &[
     Group {
-        owners: &["state.*"],
+        owners: &["state.*", "workflow.*"],
         settings: &[
             secret("primaryEncryptionKey").mistaken_for(&[
                 "encryptionKey",

@@ -63,7 +63,7 @@ fn mistaken(type_name: &str, name: &str) -> Option<String> {
     let mut of_blocks = declared::ENTRIES.iter().filter(|group| group.owners[0].ends_with('*'));
     let group =
         of_blocks.find(|group| group.settings.iter().any(|setting| setting.path == name))?;
-    Some(format!("Only components of the types {} have it.", group.owners[0]))
+    Some(format!("Only components of the types {} have it.", group.owners.join(" and ")))
 }
 
 fn check_entry(report: &mut Report, setting: &'static Setting, item: &Node) {

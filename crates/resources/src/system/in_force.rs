@@ -207,6 +207,7 @@ fn of_component(component: &Component) -> Vec<Rule> {
     let mut rules = vec![("scopes", apps_of(&component.head))];
     match Block::of(&component.type_name) {
         Some(Block::State) => rules.push(("state", encryption(component))),
+        Some(Block::Workflow) => rules.push(("workflows", encryption(component))),
         Some(Block::Pubsub) => {
             rules.extend(topics(component).into_iter().map(|rule| ("topics", rule)))
         }

@@ -182,5 +182,6 @@ pub const ALL: &[ComponentType] = &[
     server("nameresolution.hashicorp.consul", Block::NameResolution, &[], 8500),
     local("nameresolution.aws.cloudmap", Block::NameResolution, Provision::Cloud),
     local("nameresolution.kubernetes", Block::NameResolution, Provision::Cloud),
-    local("workflow.dapr", Block::Workflow, Provision::Engine),
+    local("workflow.dapr", Block::Workflow, Provision::Local),
+    local("workflow.outrigger", Block::Workflow, Provision::Local),
 ];

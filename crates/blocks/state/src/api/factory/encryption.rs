@@ -1,27 +1,18 @@
 //! The encryption keys of a state store, from its component, and the refusal of an encrypted store that has none.
 
 use super::adoption::removed_from_place;
-use crate::{
-    Encryption, EncryptionKey, EncryptionMark, api::StateComponent, encryption_mark::Roster,
-};
+use crate::{Encryption, EncryptionMark, api::StateComponent, encryption_mark::Roster};
+use outrigger_cipher::settings::KEY_SETTINGS;
+pub use outrigger_cipher::settings::is_key_setting;
+pub(super) use outrigger_cipher::settings::{ALLOW_UNENCRYPTED, keys};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::Deadline;
-use outrigger_resources::{Component, Issue, Settings, Severity, ValueSource, codes};
+use outrigger_resources::{Component, Issue, Settings, Severity, codes};
 use outrigger_server::factory::{Assembly, Backend};
 use std::{sync::Arc, time::Duration};
 
-/// The settings with the keys: the primary one, and the secondary one.
-const KEY_SETTINGS: [&str; 2] = ["primaryEncryptionKey", "secondaryEncryptionKey"];
-/// The setting with which a component without keys may write to an encrypted store.
-pub(super) const ALLOW_UNENCRYPTED: &str = "allowUnencrypted";
 /// How long a start or a reload waits for a store to say whether it is encrypted.
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Whether the setting `name` holds a key.
-#[must_use]
-pub fn is_key_setting(name: &str) -> bool {
-    KEY_SETTINGS.iter().any(|setting| setting.eq_ignore_ascii_case(name))
-}
 
 /// How the values of the state store `component` are encrypted.
 pub(super) fn read(
@@ -92,34 +83,6 @@ fn predecessor<'a>(
         |it: &StateComponent| it.prefix.start(assembly.app_id, assembly.namespace, &it.name);
     let renamed = || removed_from_place(assembly, state).find(|old| start(old) == start(state));
     previous.get(&*state.name).or_else(renamed)
-}
-
-/// The primary and the secondary key of a state store.
-pub(super) fn keys(
-    component: &Component,
-    settings: &Settings<'_>,
-) -> Result<[Option<EncryptionKey>; 2], Issue> {
-    let [primary, secondary] = KEY_SETTINGS.map(|setting| {
-        // Both settings are declared as protections, so a key that was lost on its way here has been refused.
-        let Some((entry, text)) = component.entry(setting).zip(settings.text(setting)) else {
-            return Ok(None);
-        };
-        // Stored values name their key, as in Dapr by the name of its secret.
-        let name = match &entry.value {
-            ValueSource::Literal(_) => "inline",
-            ValueSource::Secret { name, .. } | ValueSource::Env(name) => name,
-        };
-        let why = "a key is 32, 48 or 64 hexadecimal digits, as `openssl rand -hex 32` prints them";
-        EncryptionKey::from_hex(name, text.trim())
-            .map(Some)
-            .ok_or_else(|| settings.unusable(setting, why))
-    });
-    let primary = primary?;
-    if primary.is_some() && settings.switch(ALLOW_UNENCRYPTED)? == Some(true) {
-        let why = "the store has a primaryEncryptionKey; remove one of the two entries";
-        return Err(settings.unusable(ALLOW_UNENCRYPTED, why));
-    }
-    Ok([primary, secondary?])
 }
 
 /// The warning for a store with only a secondary key. That is a step of switching encryption on or off, or else a slip.

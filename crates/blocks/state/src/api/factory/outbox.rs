@@ -7,7 +7,7 @@
 //! | in another system | anywhere | an [`OutboxPublisher`], by a key in that system |
 
 use crate::{
-    AnyStore, Encryption, EncryptionError, Feature,
+    AnyStore, Encryption, Feature,
     api::{Outbox, OutboxPublisher, StateComponent},
 };
 use bytes::Bytes;
@@ -174,9 +174,7 @@ pub(crate) struct OutboxCipher {
 impl Cipher for OutboxCipher {
     fn encrypt(&self, plain: &[u8]) -> Result<Option<Bytes>, CipherError> {
         match &self.keys.primary {
-            Some(key) if self.encrypts => {
-                Ok(Some(key.encrypt(plain).ok_or(EncryptionError::Failed)?))
-            }
+            Some(key) if self.encrypts => Ok(Some(crate::encryption::encrypted(key, plain)?)),
             _ => Ok(None),
         }
     }

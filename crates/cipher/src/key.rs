@@ -1,0 +1,131 @@
+//! [`EncryptionKey`]: a named AES key. Its ciphertext is a nonce of 12 bytes, the encrypted bytes, and a tag of 16 bytes.
+
+use crate::public_key::{KeyPair, PublicKey};
+use aws_lc_rs::aead::{
+    AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
+};
+use bytes::Bytes;
+use std::{fmt, sync::Arc};
+
+const TAG_BYTES: usize = 16;
+/// By how much a ciphertext is longer than its plain text.
+pub const OVERHEAD_BYTES: usize = NONCE_LEN + TAG_BYTES;
+/// The longest name of a key.
+pub const KEY_NAME_BYTES_MAX: usize = 512;
+
+/// A named AES key. Its `Debug` form shows only the name.
+#[derive(Clone)]
+pub struct EncryptionKey {
+    name: Arc<str>,
+    cipher: Arc<Cipher>,
+    pair: Arc<KeyPair>,
+}
+
+impl EncryptionKey {
+    /// The key of 128, 192 or 256 bits in `hex`. `None` for any other text, or a name of more than 512 bytes.
+    #[must_use]
+    pub fn from_hex(name: &str, hex: &str) -> Option<Self> {
+        let digit = |byte: &u8| char::from(*byte).to_digit(16);
+        let byte = |pair: &[u8]| u8::try_from(digit(&pair[0])? * 16 + digit(pair.get(1)?)?).ok();
+        let bytes: Vec<u8> = hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
+        Self::from_bytes(name, &bytes)
+    }
+
+    /// The same for a key of 16, 24 or 32 bytes.
+    #[must_use]
+    pub fn from_bytes(name: &str, bytes: &[u8]) -> Option<Self> {
+        if name.len() > KEY_NAME_BYTES_MAX {
+            return None;
+        }
+        Some(Self {
+            name: name.into(),
+            cipher: Arc::new(Cipher::new(bytes)?),
+            pair: Arc::new(KeyPair::derived_from(bytes)?),
+        })
+    }
+
+    /// Its name, which is usually that of its secret. Two keys can have the same.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The ciphertext of `plain`. `None` if the cryptography library fails, as when it gets no random bytes.
+    #[must_use]
+    pub fn seal(&self, plain: &[u8]) -> Option<Vec<u8>> {
+        self.cipher.seal(plain)
+    }
+
+    /// The inverse of [`Self::seal`]. `None` if `sealed` is damaged, or of another key.
+    #[must_use]
+    pub fn open(&self, sealed: &[u8]) -> Option<Bytes> {
+        self.cipher.open(sealed)
+    }
+
+    /// Its public key, which also identifies it.
+    #[must_use]
+    pub fn public_key(&self) -> PublicKey {
+        self.pair.public
+    }
+
+    /// The inverse of [`PublicKey::seal`]. `None` if `sealed` is damaged, or for another key.
+    #[must_use]
+    pub fn open_from_public_key(&self, sealed: &[u8]) -> Option<Bytes> {
+        self.pair.open(sealed)
+    }
+}
+
+impl fmt::Debug for EncryptionKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "EncryptionKey({})", self.name)
+    }
+}
+
+/// The bytes of a new key of 256 bits. `None` if the system has no random bytes.
+#[must_use]
+pub fn random_key_bytes() -> Option<[u8; 32]> {
+    random()
+}
+
+/// Not from the `World`, whose numbers can be predicted and, under a seed, repeat.
+fn random<const N: usize>() -> Option<[u8; N]> {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).ok()?;
+    Some(bytes)
+}
+
+/// AES-GCM with random nonces.
+pub(crate) struct Cipher(LessSafeKey);
+
+impl Cipher {
+    pub(crate) fn new(key: &[u8]) -> Option<Self> {
+        let algorithm = match key.len() {
+            16 => &AES_128_GCM,
+            24 => &AES_192_GCM,
+            32 => &AES_256_GCM,
+            _ => return None,
+        };
+        Some(Self(LessSafeKey::new(UnboundKey::new(algorithm, key).ok()?)))
+    }
+
+    pub(crate) fn seal(&self, plain: &[u8]) -> Option<Vec<u8>> {
+        let nonce: [u8; NONCE_LEN] = random()?;
+        let mut sealed = Vec::with_capacity(plain.len() + OVERHEAD_BYTES);
+        sealed.extend_from_slice(&nonce);
+        sealed.extend_from_slice(plain);
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let content = &mut sealed[NONCE_LEN..];
+        let tag = self.0.seal_in_place_separate_tag(nonce, Aad::empty(), content).ok()?;
+        sealed.extend_from_slice(tag.as_ref());
+        Some(sealed)
+    }
+
+    pub(crate) fn open(&self, sealed: &[u8]) -> Option<Bytes> {
+        let (nonce, content) = sealed.split_first_chunk()?;
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let mut content = content.to_vec();
+        let length = self.0.open_in_place(nonce, Aad::empty(), &mut content).ok()?.len();
+        content.truncate(length);
+        Some(content.into())
+    }
+}

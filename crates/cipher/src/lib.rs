@@ -1,0 +1,17 @@
+//! # Cipher: the keys that encrypt data at rest
+//!
+//! | file | what |
+//! |---|---|
+//! | `key.rs` | [`EncryptionKey`], with AES-GCM |
+//! | `public_key.rs` | [`PublicKey`], with which a process can encrypt for a key that it does not have |
+//! | `settings.rs` | the entries of a component that name its keys |
+//!
+//! Each block has its own format around the ciphertext, which says what key it needs.
+#![forbid(unsafe_code)]
+
+mod key;
+mod public_key;
+pub mod settings;
+
+pub use key::{EncryptionKey, KEY_NAME_BYTES_MAX, OVERHEAD_BYTES, random_key_bytes};
+pub use public_key::PublicKey;
