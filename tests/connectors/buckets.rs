@@ -5,6 +5,7 @@ use outrigger_tests::{
     App, Folder, Node, Reply, Start,
     app::Incoming,
     eventually,
+    servers::Bucket,
     wait::{SOON, Stopwatch},
 };
 use serde_json::json;
@@ -181,6 +182,37 @@ fn azure_is_reached_with_the_identity_of_app_service_and_of_aks() -> Result<()> 
         let variables = [variables, account.to_vec()].concat();
         let _node = backing_up("az://backups/shop", &variables)?;
         assert_eq!(authorization(&first_request(&storage, |_| true)), "Bearer issued");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_history_is_archived_read_and_deleted_in_s3_and_in_azure() -> Result<()> {
+    for bucket in [Bucket::s3()?, Bucket::azure()?] {
+        let document = format!(
+            "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: workflows}}\n\
+             spec: {{type: workflow.outrigger, version: v1, metadata: [{{name: archiveStore, value: '{}'}}]}}\n",
+            bucket.url
+        );
+        let start = Start::sidecar("shop").resource("workflows.yaml", &document);
+        let variables =
+            Vec::from_iter(bucket.variables.iter().map(|(name, value)| (*name, &**value)));
+        let node = with_variables(start, &variables).ready()?;
+        let post = |path: &str| {
+            let response = node.post(&format!("/v1.0-alpha1/workflows/dapr/{path}"), &json!(7))?;
+            ensure!(response.status < 300, "{path}: {}", response.text());
+            Ok(())
+        };
+        ["order/start?instanceID=a", "a/terminate", "a/archive"].into_iter().try_for_each(post)?;
+        let properties = node.get("/v1.0/workflows/dapr/a")?.json()["properties"].take();
+        assert_eq!(properties["outrigger.workflow.archived"], "true");
+        assert_eq!(properties["dapr.workflow.input"], "7");
+        post("a/purge")?;
+        eventually("the deletion", || {
+            let metrics =
+                outrigger_tests::http::send(node.ports.metrics, "GET", "/metrics", &[], b"");
+            metrics.ok()?.text().contains(r#"operation="delete",status="success""#).then_some(())
+        });
     }
     Ok(())
 }

@@ -58,4 +58,5 @@ mod torture;
 mod whole;
 mod wire_fuzz;
 mod workflow_check;
+mod workflow_storage;
 mod workflows;

@@ -40,6 +40,8 @@ impl Block for SagasBlock {
     }
 
     fn open(&self, host: &Host, space: &Space) {
+        // Announcements are encrypted in any other.
+        let space = Workflows::of(host).map_or(space, Workflows::space);
         host.part().get_or_init(|| Store(space.clone()));
         if let Some(workflows) = Workflows::of(host) {
             let _engine = workflows.extension(EXTENSION);

@@ -1,13 +1,14 @@
 //! The description of the block, and its part in the life of an app.
 
-use crate::{Limit, Limits, Retention, Workflows, api, command::Command};
+use crate::{Limit, Limits, Retention, Workflows, api, command::Command, vault};
 use futures_util::{FutureExt, future::join_all};
 use outrigger_command::CommandSet;
 use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::{
-    Block, Description, FromStore, Host,
+    Block, Components, Description, FromStore, Host,
+    factory::Factory,
     metrics::Sample,
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
@@ -33,6 +34,10 @@ impl Block for WorkflowBlock {
         }
     }
 
+    fn factories(&self) -> &'static [&'static dyn Factory] {
+        &[&vault::StorageFactory]
+    }
+
     fn ownership(&self, row: StoredRow<'_>) -> Owned {
         crate::row_owners::of(row)
     }
@@ -46,11 +51,18 @@ impl Block for WorkflowBlock {
         prepare_engines(host);
     }
 
+    fn use_components(&self, host: &Arc<Host>, components: &Components) {
+        if let Some(workflows) = Workflows::of(host) {
+            workflows.0.vault.configure(vault::Storage::of(components));
+        }
+    }
+
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let Some(workflows) = Workflows::of(host) else { return };
             // Other blocks have added their extensions by now.
             prepare_engines(host);
+            workflows.start_vault(Some(&host.metrics));
             use_settings(workflows, host.configuration.load().workflow.clone());
             let components = host.components.load_full();
             let documents = components.workflows.iter();
@@ -74,7 +86,8 @@ impl Block for WorkflowBlock {
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         let Some(workflows) = Workflows::of(host) else { return Vec::new() };
         let hanging = api::problems::hanging_turns(workflows);
-        api::problems::blocked(workflows).into_iter().chain(hanging).collect()
+        let blocked = api::problems::blocked(workflows);
+        blocked.into_iter().chain(hanging).chain(workflows.0.vault.problems()).collect()
     }
 
     fn stored_problems<'a>(

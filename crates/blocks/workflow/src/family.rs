@@ -87,6 +87,10 @@ pub(crate) async fn requested(
         let origin = Origin { app, instance, run, number: number.cast_signed() };
         children.push((row.value.origin.clone().unwrap_or(origin), row.value));
     }
+    // Archiving has added the children of its history to those rows.
+    if record.is_archived() {
+        return Ok(children);
+    }
     let add = |event| children.extend(requested_by(keys, &record.run, &event));
     history::for_each(snapshot, keys, add).await?;
     Ok(children)

@@ -14,6 +14,7 @@ use crate::{
     ownership::{self, Ownership},
     runner::{Runner, Signal},
     tables::{Instance, slot_of},
+    vault::Vault,
     work_stream::WorkStream,
     workers::{Response, Workers},
 };
@@ -47,7 +48,9 @@ const DRAIN_POLL: Duration = Duration::from_millis(10);
 pub struct Workflows(pub(crate) Arc<Hub>);
 
 pub(crate) struct Hub {
+    /// The view of `vault`, in which nothing is encrypted or archived.
     pub(crate) space: Space,
+    pub(crate) vault: Arc<Vault>,
     pub(crate) app: String,
     /// The app whose requests this serves: `app`, unless it was reached from the workflows of another.
     pub(crate) client: String,
@@ -140,11 +143,17 @@ impl Workflows {
     /// Like [`Workflows::new`], with the time after which other processes take over if this one does not respond.
     #[must_use]
     pub fn with_lease(space: Space, app: &str, lease: Duration) -> Self {
-        Self::for_client(space, (app, app), lease)
+        Self::for_client(Vault::new(space, app), (app, app), lease)
     }
 
-    pub(crate) fn for_client(space: Space, (client, app): (&str, &str), lease: Duration) -> Self {
+    pub(crate) fn for_client(
+        vault: Arc<Vault>,
+        (client, app): (&str, &str),
+        lease: Duration,
+    ) -> Self {
+        let space = vault.space();
         Self(Arc::new(Hub {
+            vault,
             client: client.to_owned(),
             access: Access::default(),
             turns: Tracker::default(),
@@ -205,7 +214,7 @@ impl Workflows {
         if app == self.0.app {
             return self.clone();
         }
-        Self::for_client(self.0.space.clone(), (&self.0.client, app), LEASE)
+        Self::for_client(Arc::clone(&self.0.vault), (&self.0.client, app), LEASE)
     }
 
     /// The name of the app.

@@ -32,6 +32,7 @@
 //! | `signal.rs` | signal-with-start, and ids that are never reused |
 //! | `repair/` | retrying a failed instance in place; pausing instead of failing |
 //! | `extension/`, `announcements.rs` | kinds of workflows whose worker is another block; events for the start and end of instances |
+//! | `vault/` | encryption at rest; the archive of finished histories |
 //! | `api/`, `command/` | the routes and gRPC services; the command `workflow` |
 //!
 //! **One owner per instance.** The instances of an app are spread over [slots](outrigger_work::Slots), which the
@@ -84,6 +85,7 @@ mod tables;
 mod tests;
 mod time;
 mod turn;
+mod vault;
 mod waits;
 mod wire;
 mod withheld;

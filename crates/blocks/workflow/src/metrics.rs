@@ -8,6 +8,7 @@ const ACTIVITY: LabelNames<2> = of_component(["activity_name", "status"]);
 const WORKFLOW_NAME: LabelNames<1> = of_component(["workflow_name"]);
 const WORKFLOW_OPERATION: LabelNames<2> = of_component(["operation", "status"]);
 const WORKFLOW_ACTIVITY: LabelNames<2> = of_component(["workflow_name", "activity_name"]);
+const ARCHIVE_REQUEST: LabelNames<2> = plain(["operation", "status"]);
 const WORKFLOW_ACCESS: LabelNames<3> = plain(["src_app_id", "operation", "type"]);
 
 outrigger_server::families! {
@@ -24,6 +25,7 @@ outrigger_server::families! {
     activity_operation: Counters<2> = "dapr_runtime_workflow_activity_operation_count", ACTIVITY, "Activities handed to a worker";
     activity_operation_latency: Histograms<2> = "dapr_runtime_workflow_activity_operation_latency", ACTIVITY, latency_ms, "Activities from their scheduling until a worker gets them, in milliseconds";
     activity_payload: Histograms<2> = "dapr_runtime_workflow_activity_payload_size_ratio", WORKFLOW_ACTIVITY, ratio, "Scheduled activities with their input, as a share of the maximum body size";
+    archive: Counters<2> = "outrigger_workflow_archive_requests_total", ARCHIVE_REQUEST, "Requests to the archive of workflows: check, write, read or delete; success or failed";
 }
 
 fn status(ok: bool) -> LabelValue {
@@ -40,6 +42,12 @@ pub(crate) fn workflow_operation(
     let families: &Families = metrics.families();
     let labels = [operation.into(), status(ok)];
     metrics.timed(&families.workflow_operation, &families.workflow_operation_latency, labels, took);
+}
+
+/// Records a request to the bucket of the archive.
+pub(crate) fn archive_operation(metrics: &AppMetrics, operation: &'static str, ok: bool) {
+    let family = &metrics.families::<Families>().archive;
+    family.of(metrics.labels(), [operation.into(), status(ok)]).add(1);
 }
 
 /// Records how long an instance waited for its first turn.

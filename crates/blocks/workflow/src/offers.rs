@@ -47,7 +47,9 @@ impl Instance {
 impl Hub {
     /// Whether this process runs work of instances that it does not own.
     pub(crate) fn takes_offers(&self) -> bool {
-        self.workers.count() > 0 && !self.ownership.draining.is_cancelled()
+        self.workers.count() > 0
+            && !self.ownership.draining.is_cancelled()
+            && !self.vault.is_locked_out()
     }
 
     /// A version of the app that is held back runs only what no other has the code for.

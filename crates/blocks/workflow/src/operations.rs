@@ -292,6 +292,10 @@ impl Workflows {
         event: EventType,
     ) -> Result<(), WorkflowError> {
         let row = self.send(id, instance, event).await?;
+        // Only a runtime with the key can apply it, and none may be running.
+        if self.0.lacks_key().await? {
+            return Ok(());
+        }
         let mut changes = self.0.space.watch(KeyRange::prefix(row.clone()));
         self.0.signal(id, Signal::Wake);
         while self.0.space.snapshot(Level::Linearizable).await?.get(&row).await?.is_some() {

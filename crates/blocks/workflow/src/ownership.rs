@@ -147,9 +147,9 @@ impl Hub {
 
     /// Owns slots while this process has workers and is not draining. Ends when its claims are no longer needed.
     async fn take_part(self: &Arc<Self>) {
-        let Ownership { slots, draining, closed, is_assigned, .. } = &self.ownership;
+        let Ownership { slots, closed, is_assigned, .. } = &self.ownership;
         while !closed.is_cancelled() {
-            if self.workers.count() > 0 && !draining.is_cancelled() {
+            if self.takes_offers() {
                 tokio::select! {
                     biased;
                     () = Box::pin(self.own_slots()) => {}
@@ -172,7 +172,7 @@ impl Hub {
     /// Owns slots until this process has no workers or drains, unless another version of the app is to have them.
     async fn own_slots(self: &Arc<Self>) {
         let Ownership { slots, draining, is_assigned, .. } = &self.ownership;
-        let unable = || draining.run_until_cancelled(self.until_workerless());
+        let unable = || draining.run_until_cancelled(self.until_unable());
         while self.takes_offers() {
             // Instances would not replay on the old version once the new one has run them.
             if slots.is_on_standby() {
@@ -191,6 +191,15 @@ impl Hub {
                 }
             };
             slots.run(stop, |slot| Arc::clone(self).own(Arc::new(slot))).await;
+        }
+    }
+
+    /// Waits until this process has no workers, or lacks the key of the instances.
+    async fn until_unable(&self) {
+        tokio::select! {
+            biased;
+            () = self.until_workerless() => {}
+            () = self.vault.until_locked_out() => {}
         }
     }
 

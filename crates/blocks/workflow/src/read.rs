@@ -8,6 +8,7 @@ use crate::{
     runner::beginning,
     tables::{Batch, INSTANCES, Instance, Keys, Message},
     time::micros,
+    vault::Sealed,
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, KeyRange, Level, Record, Snapshot, Space, StoreFault};
@@ -100,7 +101,9 @@ impl Workflows {
             self.0.authorize_for(Action::Get, found.as_ref()).await?;
             let status = found.as_ref().map(Instance::status);
             match found {
-                Some(instance) if until.is_met(&instance) => {
+                Some(mut instance) if until.is_met(&instance) => {
+                    Sealed::refuse(instance.sealed.as_deref())?;
+                    instance.fetch_details(&*snapshot, &keys).await?;
                     let input = if with_input { input(&*snapshot, &keys).await? } else { None };
                     return Ok(Some(Found { instance, input }));
                 }

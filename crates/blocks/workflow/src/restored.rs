@@ -4,9 +4,12 @@
 use crate::{
     Extension, WorkflowBlock, WorkflowError, Workflows,
     extension::owner_of,
-    read::{current_record, record},
-    tables::{BY_STATUS, INSTANCES, Instance, Keys, Message, PURGE_TIMER, listed},
+    history::decoded,
+    read::current_record,
+    tables::{BY_STATUS, INBOX, INSTANCES, Instance, Keys, Message, PURGE_TIMER, listed},
+    time::micros,
     turn::{Turn, unnumbered_event},
+    vault::{Lack, without_keys},
     withheld,
 };
 use outrigger_kernel::{BoxFuture, Wall};
@@ -101,7 +104,7 @@ pub async fn unfinished_of(
     extension: Option<Extension>,
     max: usize,
 ) -> Result<Vec<Unfinished>, StoreFault> {
-    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let snapshot = without_keys(space).snapshot(Level::Linearizable).await?;
     let kind = extension.map_or("workflow", |it| it.noun);
     let suspended = listed(OrchestrationStatus::Suspended).unwrap_or_default();
     let mut found = Vec::new();
@@ -117,9 +120,7 @@ pub async fn unfinished_of(
             && let Some(row) = rows.next().await?
         {
             let (.., id) = &row.key;
-            let stopped = current_record(&*snapshot, &Keys::new(&name, id))
-                .await?
-                .filter(Instance::is_stopped);
+            let stopped = without_ruling(&*snapshot, &Keys::new(&name, id)).await?;
             let Some(instance) = stopped else { continue };
             let parent = waiting_parent(&*snapshot, &name, &instance).await?;
             let mut work =
@@ -130,6 +131,34 @@ pub async fn unfinished_of(
         }
     }
     Ok(found)
+}
+
+/// The record of an instance that is stopped and has no ruling yet.
+///
+/// A ruling on an encrypted instance stays in its inbox until a runtime with the key applies it.
+async fn without_ruling(
+    snapshot: &dyn Snapshot,
+    keys: &Keys,
+) -> Result<Option<Instance>, StoreFault> {
+    let Some(instance) = current_record(snapshot, keys).await?.filter(Instance::is_stopped) else {
+        return Ok(None);
+    };
+    let stopped_us = instance.tags.get(STOPPED_AT).and_then(|us| us.parse().ok()).unwrap_or(0);
+    let mut inbox = Scan::new(snapshot, &INBOX, keys.inbox());
+    while let Some(row) = inbox.next().await? {
+        let event = decoded(&row.value.event)?;
+        // That message is from the backup.
+        if event.timestamp.as_ref().map_or(0, micros) < stopped_us {
+            continue;
+        }
+        if let Some(EventType::ExecutionResumed(_) | EventType::ExecutionTerminated(_)) =
+            event.event_type
+            && row.value.first_run == instance.first_run
+        {
+            return Ok(None);
+        }
+    }
+    Ok(Some(instance))
 }
 
 /// The app and the id of the parent of an `instance` of `app`, unless that has ended.
@@ -170,15 +199,16 @@ pub async fn rule(engine: &Workflows, id: &str, ruling: Ruling) -> Result<(), Ru
 /// # Errors
 /// If it is not stopped.
 pub async fn stopped(engine: &Workflows, id: &str) -> Result<Instance, RulingError> {
-    record(&engine.0.space, engine.app(), id)
-        .await?
-        .filter(Instance::is_stopped)
-        .ok_or(RulingError::NotWaiting)
+    let snapshot = engine.0.space.snapshot(Level::Linearizable).await.map_err(StoreFault::from)?;
+    without_ruling(&*snapshot, &Keys::new(engine.app(), id)).await?.ok_or(RulingError::NotWaiting)
 }
 
 impl From<WorkflowError> for RulingError {
     fn from(error: WorkflowError) -> Self {
         match error {
+            WorkflowError::Store(fault) if Lack::of(&fault) == Some(Lack::Key) => Self::Refused(
+                "its history is encrypted: use `outrigger saga cancel` at a runtime of its app, and then resume it",
+            ),
             WorkflowError::Store(fault) => fault.into(),
             // The instance has ended or is gone.
             _ => Self::NotWaiting,
@@ -208,6 +238,7 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
         let message = keys.enqueue_writes(&Message::new(&resumption, &instance.run));
         message.into_iter().chain([keys.notice_write()]).for_each(|write| tx.write(write));
     };
+    let space = &without_keys(space);
     rewrite(space, &INSTANCES, |it| can_be_stopped(it) && it.updated_us / 1_000 > latest.0, repair)
         .await
 }
@@ -221,6 +252,7 @@ impl Recovery for WorkflowBlock {
             instance.stop_clock(tx, &Keys::new(app, id), at_us);
         };
         Box::pin(async move {
+            let space = &without_keys(space);
             rewrite(space, &INSTANCES, can_be_stopped, stop).await?;
             withheld::withhold(space).await
         })

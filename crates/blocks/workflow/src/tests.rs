@@ -4,9 +4,11 @@
 
 mod access;
 mod activities;
+mod archive;
 mod check;
 mod crashes;
 mod deploys;
+mod encryption;
 mod events;
 mod fake_worker;
 mod family;

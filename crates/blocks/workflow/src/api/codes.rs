@@ -26,6 +26,12 @@ outrigger_server::catalogue! {
     WORKFLOW_RETRY_REFUSED = "ERR_WORKFLOW_RETRY_REFUSED", "", 409, FailedPrecondition,
         "See with outrigger workflow history what it has done, and follow the message.";
     WORKFLOW_RETRY = "ERR_RETRY_WORKFLOW", "", 500, Internal, "";
+    WORKFLOW_KEY_MISSING = "ERR_WORKFLOW_ENCRYPTION_KEY_MISSING", "", 500, FailedPrecondition,
+        "Give the key to this runtime's workflow component, or ask a runtime of the app that has the workflow.";
+    WORKFLOW_ARCHIVE_UNAVAILABLE = "ERR_WORKFLOW_ARCHIVE_UNAVAILABLE", "", 503, Unavailable,
+        "Check archiveStore in this runtime's workflow component, and whether that bucket is up.";
+    WORKFLOW_ARCHIVE = "ERR_ARCHIVE_WORKFLOW", "", 500, Internal, "";
+    WORKFLOW_REENCRYPT = "ERR_REENCRYPT_WORKFLOWS", "", 500, Internal, "";
     WORKFLOW_START = "ERR_START_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_GET = "ERR_GET_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_PAUSE = "ERR_PAUSE_WORKFLOW", "", 500, Internal, "";

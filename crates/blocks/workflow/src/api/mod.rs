@@ -17,6 +17,7 @@ mod timeline;
 mod waits;
 
 pub use crate::flow::api as queues;
+pub use crate::vault::api as storage;
 pub(crate) use observer::Telemetry;
 pub use operation::{fault, find, start_once, status};
 
@@ -29,6 +30,7 @@ pub(crate) static ROUTES: &[&[Route]] = &[
     http::ROUTES,
     signal::ROUTES,
     retry::ROUTES,
+    storage::ROUTES,
     http::OTHER_POSTS,
 ];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS, tasks::RPCS];

@@ -1,7 +1,7 @@
 //! Metrics and traces of workflows. Spans have Dapr's names: `create_orchestration||order` for the start, below it
 //! `orchestration||order` for the instance, and below that its child workflows and `activity||charge`.
 
-use crate::{Action, Instance, Observer, metrics, refusal::is_declined};
+use crate::{Action, Instance, Observer, Workflows, metrics, refusal::is_declined, vault::Vault};
 use outrigger_kernel::{TraceContext, Wall, World};
 use outrigger_proto::workflows::{self as pb, OrchestrationStatus, history_event::EventType};
 use outrigger_server::{
@@ -20,7 +20,11 @@ pub(crate) struct Telemetry {
     metrics: AppMetrics,
     spans: Arc<dyn TelemetrySink>,
     body_bytes_max: usize,
+    vault: Option<Arc<Vault>>,
 }
+
+/// What the statistics have in place of an error message of an app that encrypts its workflows.
+const ENCRYPTED: &str = "(encrypted)";
 
 /// What a span is about.
 #[derive(Clone, Copy)]
@@ -52,7 +56,16 @@ impl Telemetry {
             metrics: host.metrics.clone(),
             spans: Arc::clone(&host.telemetry),
             body_bytes_max: host.settings.max_body_bytes,
+            vault: Workflows::of(host).map(|workflows| Arc::clone(&workflows.0.vault)),
         }
+    }
+
+    /// The outcome for the statistics, which store error messages unencrypted.
+    fn outcome<'a>(&self, failure: Option<&'a String>) -> Outcome<'a> {
+        if failure.is_some() && self.vault.as_ref().is_some_and(|vault| vault.is_encrypted()) {
+            return Outcome::Failed(&ENCRYPTED);
+        }
+        Outcome::of(failure)
     }
 
     /// Metrics and spans show every `failure`, while `outcome` says whether the app is in trouble.
@@ -215,7 +228,7 @@ impl Observer for Telemetry {
             trace: context(instance.trace.as_ref()),
             subject: id,
             parent_instance: parent.map_or("", |it| &it.instance_id),
-            ..Observation::new(EdgeKind::Workflow, ("", &instance.name), ran, Outcome::of(outage))
+            ..Observation::new(EdgeKind::Workflow, ("", &instance.name), ran, self.outcome(outage))
         });
         if let Some(ids) = sampled(instance.trace.as_ref()) {
             let span = Span {
@@ -245,7 +258,7 @@ impl Observer for Telemetry {
         failure: Option<&String>,
         took: Duration,
     ) {
-        self.record_activity(request, failure.map(String::as_str), Outcome::of(failure), took);
+        self.record_activity(request, failure.map(String::as_str), self.outcome(failure), took);
     }
 
     fn activity_refused(&self, request: &pb::ActivityRequest, reason: &str, took: Duration) {

@@ -148,7 +148,8 @@ pub fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
         | WorkflowError::Position(_) => {
             fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
         }
-        WorkflowError::Store(failure) => fault.of_store_or_unavailable(failure),
+        WorkflowError::Store(failure) => crate::vault::api::lack_fault(failure)
+            .unwrap_or_else(|| fault.of_store_or_unavailable(failure)),
     }
 }
 
@@ -173,6 +174,7 @@ pub(super) fn properties(found: &Found) -> BTreeMap<String, String> {
         ("dapr.workflow.failure.error_type", failure.map(|failure| failure.error_type.clone())),
         ("dapr.workflow.failure.error_message", failure.map(|one| one.error_message.clone())),
         ("dapr.workflow.failure.stack_trace", failure.and_then(|one| one.stack_trace.clone())),
+        ("outrigger.workflow.archived", instance.is_archived().then(|| "true".to_owned())),
     ];
     let known = known.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     known.collect()

@@ -131,7 +131,11 @@ impl Search<'_> {
         }
         let mut problems = Vec::new();
         for (id, has_work) in instances {
-            problems.extend(self.instance(&id, has_work).await?);
+            match self.instance(&id, has_work).await {
+                // The history of another app is inspected by the runtimes that can read it.
+                Err(fault) if crate::vault::Lack::of(&fault).is_some() => {}
+                problem => problems.extend(problem?),
+            }
         }
         Ok((problems, is_complete))
     }

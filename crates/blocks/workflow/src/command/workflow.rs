@@ -7,6 +7,7 @@ mod retries;
 mod retry;
 mod search;
 mod start;
+mod storage;
 
 use crate::api::{
     http::{
@@ -169,6 +170,8 @@ enum WorkflowCommand {
     },
     Retry(retry::RetryArgs),
     Purge(purge::PurgeArgs),
+    Archive(storage::ArchiveArgs),
+    Reencrypt(storage::ReencryptArgs),
 }
 
 const EVENTS: [Column; 7] = [
@@ -235,6 +238,8 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
             control::<TerminateWorkflow>(&client_args, &context, &id, &query, "has ended").await?;
         }
         WorkflowCommand::Retry(args) => return retry::run(args, &context).await,
+        WorkflowCommand::Archive(args) => return storage::archive(args, &context).await,
+        WorkflowCommand::Reencrypt(args) => return storage::reencrypt(args, &context).await,
         WorkflowCommand::Purge(args) => return purge::run(args, &context).await,
     }
     Ok(ExitCode::SUCCESS)

@@ -118,7 +118,7 @@ impl Workflows {
         let hub = &self.0;
         let name = extension.stored_name(owner_of(&hub.app));
         let mut engine =
-            Self::for_client(hub.space.clone(), (&hub.client, &name), hub.ownership.lease);
+            Self::for_client(Arc::clone(&hub.vault), (&hub.client, &name), hub.ownership.lease);
         if let Some(new) = Arc::get_mut(&mut engine.0) {
             new.access.needs_grant = hub.access.needs_grant;
             new.extended.extension = Some(extension);

@@ -150,6 +150,7 @@ impl Inbox {
         is_next: bool,
     ) -> Result<(), StoreFault> {
         let Row { key: (.., stamp), value: message, stored_key, revision, bytes } = row;
+        crate::vault::Sealed::refuse(message.sealed.as_deref())?;
         let is_seen = stamp <= self.seen;
         self.seen = self.seen.max(stamp);
         let event = decoded(&message.event)?;

@@ -52,6 +52,7 @@ use crate::{
     flow::Lane,
     hub::Hub,
     tables::{Instance, Keys},
+    vault::{Lack, Sealed},
     workers::Kind,
 };
 use load::{Inbox, Loaded, NewEvent};
@@ -186,6 +187,12 @@ impl Runner {
                 Ok(Next::Again) => {}
                 Ok(Next::Wait) if self.wait().await => return,
                 Ok(Next::Wait) => {}
+                // Results of activities exist only here, so they keep the runner.
+                Err(fault) if Lack::of(&fault).is_some() && self.results.is_empty() => {
+                    if self.give_up(&fault) {
+                        return;
+                    }
+                }
                 Err(fault) => self.recover(fault).await,
             }
         }
@@ -236,6 +243,7 @@ impl Runner {
         if self.creating.is_none() && self.has_start_request() {
             return self.begin().await;
         }
+        Sealed::refuse(self.record().and_then(|record| record.sealed.as_deref()))?;
         self.screen_inbox().await?;
         if self.record().is_none_or(Instance::has_ended) {
             return self.after_end().await;
@@ -299,6 +307,15 @@ impl Runner {
         let (times, at) = self.refusals;
         let until = (times > 0).then(|| Deadline(at.plus(RECONNECTED_WITHIN)))?;
         (!until.expired(self.hub.world().mono())).then_some(until)
+    }
+
+    /// Leaves an instance that this process cannot read until it can. Returns whether the runner must exit.
+    fn give_up(&mut self, fault: &StoreFault) -> bool {
+        self.tickets.clear();
+        self.invalidate();
+        self.refuse_starts(&fault.clone().into());
+        self.hub.wait_for_vault(&self.keys.instance, fault);
+        self.hub.retire(&self.keys.instance, &self.signals)
     }
 
     /// Recovers from a store error, after which the state in memory cannot be trusted.

@@ -257,6 +257,9 @@ impl Workflows {
             None => self.in_order(filter, order, after, rows).await?,
         };
         for (id, instance) in &mut instances {
+            if filter.custom_status.is_some() || filter.error_text.is_some() {
+                crate::vault::Sealed::refuse(instance.sealed.as_deref())?;
+            }
             let is_asked = filter.concerns_waits() || instance.failure.is_some();
             if is_asked && instance.lacks_summary() {
                 let snapshot = self.0.space.snapshot(Level::Linearizable).await?;

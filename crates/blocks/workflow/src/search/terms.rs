@@ -104,21 +104,31 @@ impl Terms {
             }
         }
         terms.push(if is_busy { busy() } else { status(state) });
-        terms.extend(instance.custom_status.as_deref().map(custom_status));
-        let error = instance.error();
-        if let Some(error) = &error {
-            terms.extend(error.types().map(error_type));
-            terms.extend(error.step.map(failed_step));
-            terms.push(cause(&error.cause.to_string()));
+        match &instance.sealed {
+            Some(sealed) => terms.extend(&sealed.terms),
+            None => terms.extend(Self::of_payload(instance)),
         }
         terms.sort_unstable();
         terms.dedup();
-        let failure = error.filter(|it| state == OrchestrationStatus::Failed && !it.is_declined);
+        let failure =
+            instance.error().filter(|it| state == OrchestrationStatus::Failed && !it.is_declined);
         Self {
             created_us: instance.created_us,
             terms,
             failure: failure.map(|it| (it.at_us, it.cause)),
         }
+    }
+
+    /// The terms that depend on what encryption hides. An encrypted record has them, so that a process without the key can move
+    /// and delete its rows.
+    pub(crate) fn of_payload(instance: &Instance) -> Vec<u64> {
+        let mut terms = Vec::from_iter(instance.custom_status.as_deref().map(custom_status));
+        if let Some(error) = instance.error() {
+            terms.extend(error.types().map(error_type));
+            terms.extend(error.step.map(failed_step));
+            terms.push(cause(&error.cause.to_string()));
+        }
+        terms
     }
 
     /// The terms whose rows `other` does not have.

@@ -150,6 +150,12 @@ pub struct Instance {
     /// Its retries, and what is kept for the next one.
     #[prost(message, optional, boxed, tag = "45")]
     pub repair: Option<Box<crate::Repair>>,
+    /// Its output, custom status and error messages, if this process cannot decrypt them. Those fields are empty then.
+    #[prost(message, optional, boxed, tag = "55")]
+    pub sealed: Option<Box<crate::vault::Sealed>>,
+    /// Set once its history has moved to the archive.
+    #[prost(message, optional, boxed, tag = "56")]
+    pub archived: Option<Box<crate::vault::Archived>>,
 }
 
 /// An activity whose failures are no longer in the history, since the workflow has continued as new.

@@ -123,6 +123,7 @@ impl Keys {
         let children = record.has_children.then(|| EARLIER_CHILDREN.range(&self.pair()));
         let withheld = record.is_stopped().then(|| WITHHELD.range(&self.pair()));
         let ranges = children.into_iter().chain(withheld).chain([self.history()]);
+        let keys = keys.chain(self.discard_write(record));
         keys.chain(ranges.map(|range| Write::DeleteRange { range })).collect()
     }
 

@@ -27,6 +27,7 @@
 //! | `0x0623` | app, workflow name | [`Retagged`]: how far existing instances have the tags of the document |
 //!
 //! The tables from `0x0650` to `0x065f` are those of [flow control](crate::flow::tables).
+//! Those from `0x0660` to `0x066f` are for [encryption and the archive](crate::vault).
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 
@@ -123,6 +124,9 @@ pub(crate) struct Message {
     /// The app whose workflow has sent the message, if that is another app.
     #[prost(string, tag = "20")]
     pub(crate) sender: String,
+    /// The whole event and the ancestry, if this process cannot decrypt them. `event` is then only an outline.
+    #[prost(message, optional, boxed, tag = "55")]
+    pub(crate) sealed: Option<Box<crate::vault::Sealed>>,
 }
 
 impl Message {

@@ -1,0 +1,211 @@
+//! The archive: what moves to the bucket, what still finds it, and what deletes it.
+
+use super::{
+    Setup,
+    encryption::{SECRET, configure, has_secret, keys, lack, problems, reencrypt},
+    end, start,
+};
+use crate::{
+    Rerun, Retention, Until, Workflows,
+    tables::Keys,
+    vault::{Archive, Lack, Storage},
+};
+use futures_util::TryStreamExt;
+use object_store::{
+    ObjectStore, ObjectStoreExt,
+    memory::InMemory,
+    throttle::{ThrottleConfig, ThrottledStore},
+};
+use outrigger_keyspace::{Direction, KeySpace, Level};
+use std::{sync::Arc, time::Duration};
+
+const AFTER: Duration = Duration::from_mins(1);
+/// In seconds: long enough for an instance to become due, and for a pass to find it.
+const ARCHIVED_WITHIN: u64 = 90;
+
+type Bucket = Arc<dyn ObjectStore>;
+
+fn bucket() -> Bucket {
+    Arc::new(InMemory::new())
+}
+
+fn with_archive(objects: &Bucket, storage: Storage) -> Storage {
+    let objects = Arc::clone(objects);
+    let archive = Archive { objects, location: "memory".to_owned(), after: Some(AFTER) };
+    Storage { archive: Some(archive), ..storage }
+}
+
+fn archiving(objects: &Bucket) -> Storage {
+    with_archive(objects, Storage::default())
+}
+
+/// The number of histories in `bucket`. None may show the planted text.
+async fn histories(bucket: &Bucket) -> usize {
+    let objects: Vec<_> = bucket.list(None).try_collect().await.unwrap();
+    for object in &objects {
+        assert!(!has_secret(&bucket.get(&object.location).await.unwrap().bytes().await.unwrap()));
+    }
+    objects.iter().filter(|object| object.size > 0).count()
+}
+
+async fn is_archived(workflows: &Workflows, id: &str) -> bool {
+    workflows.get(id, Until::Now, false).await.unwrap().unwrap().instance.is_archived()
+}
+
+impl Setup {
+    /// The size of the record and the history of an instance in the store.
+    async fn stored_bytes(&self, id: &str) -> usize {
+        let keys = Keys::new("shop", id);
+        let snapshot = self.engine.snapshot(Level::Linearizable).await.unwrap();
+        let mut bytes = 0;
+        for range in [keys.history(), keys.record_range()] {
+            let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await.unwrap();
+            bytes += page.entries.iter().map(|entry| entry.value.bytes.len()).sum::<usize>();
+        }
+        bytes
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn finished_instances_move_and_read_as_before() {
+    let setup = Setup::new();
+    let bucket = bucket();
+    let shop = setup.shop_with(Storage::default()).await;
+    let large = SECRET.repeat(1_000);
+    shop.start(start("large", "echo", &large)).await.unwrap();
+    shop.start(start("steps", "sequence", "1")).await.unwrap();
+    shop.start(start("open", "deaf", "1")).await.unwrap();
+    end(&shop, "steps").await;
+    let history = shop.history("steps").await.unwrap();
+
+    configure(&shop, archiving(&bucket));
+    setup.pass(AFTER.as_secs() - 5).await;
+    assert_eq!(histories(&bucket).await, 0);
+    setup.pass(ARCHIVED_WITHIN).await;
+    assert_eq!(histories(&bucket).await, 2);
+    assert!(setup.stored_bytes("large").await < 400);
+    assert!(!setup.shows_secret().await);
+
+    let found = shop.get("large", Until::Ended, true).await.unwrap().unwrap();
+    assert_eq!((found.input.unwrap(), found.instance.output.unwrap()), (large.clone(), large));
+    assert_eq!(shop.history("steps").await.unwrap(), history);
+    let rerun = Rerun { of: "steps".to_owned(), event: 2, ..Rerun::default() };
+    assert_eq!(end(&shop, &shop.rerun(rerun).await.unwrap()).await.1.unwrap(), "4");
+    assert_eq!(*setup.log.runs.lock().unwrap(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purge_retention_and_a_new_instance_with_the_id_delete_the_object() {
+    let setup = Setup::new();
+    let bucket = bucket();
+    let shop = setup.shop_with(archiving(&bucket)).await;
+    for id in ["purged", "replaced"] {
+        shop.start(start(id, "echo", "1")).await.unwrap();
+        end(&shop, id).await;
+    }
+    shop.set_retention(Retention { completed: Some(10 * AFTER), ..Retention::default() });
+    shop.start(start("expired", "echo", "1")).await.unwrap();
+    setup.pass(ARCHIVED_WITHIN).await;
+    assert_eq!(histories(&bucket).await, 3);
+
+    shop.purge("purged", true, false).await.unwrap();
+    shop.start(start("replaced", "deaf", "2")).await.unwrap();
+    setup.pass(5).await;
+    assert_eq!(histories(&bucket).await, 1);
+    assert_eq!(shop.get("replaced", Until::Now, true).await.unwrap().unwrap().input.unwrap(), "2");
+    setup.pass(10 * AFTER.as_secs()).await;
+    assert_eq!(histories(&bucket).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_its_bucket_an_app_keeps_histories_and_deletions_and_says_so() {
+    let setup = Setup::new();
+    let right = bucket();
+    let wrong = bucket();
+    let shop = setup.shop_with(archiving(&right)).await;
+    shop.start(start("parent", "family", "1")).await.unwrap();
+    setup.pass(ARCHIVED_WITHIN).await;
+    assert_eq!(histories(&right).await, 3);
+
+    configure(&shop, archiving(&wrong));
+    assert_eq!(lack(shop.history("parent").await), Some(Lack::Archive));
+    assert_eq!(shop.purge("parent", true, false).await, Ok(3));
+    shop.start(start("later", "echo", "1")).await.unwrap();
+    setup.pass(ARCHIVED_WITHIN).await;
+    assert_eq!(problems(&shop), ["workflow-archive-failing"; 2]);
+    assert!(!is_archived(&shop, "later").await);
+    assert_eq!(histories(&wrong).await, 0);
+
+    configure(&shop, archiving(&right));
+    setup.pass(ARCHIVED_WITHIN).await;
+    assert_eq!(problems(&shop), [""; 0]);
+    assert!(is_archived(&shop, "later").await);
+    assert_eq!(histories(&right).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_loses_against_a_new_instance_with_the_id() {
+    let setup = Setup::new();
+    let upload = Duration::from_secs(10);
+    let slow = ThrottleConfig { wait_put_per_call: upload, ..ThrottleConfig::default() };
+    let bucket: Bucket = Arc::new(ThrottledStore::new(InMemory::new(), slow));
+    let shop = setup.shop_with(archiving(&bucket)).await;
+    shop.start(start("a", "echo", "old")).await.unwrap();
+    end(&shop, "a").await;
+    let replacing = async {
+        // The check of the bucket is the first upload.
+        setup.pass(upload.as_secs() * 3 / 2).await;
+        shop.start(start("a", "deaf", "new")).await.unwrap();
+    };
+    let (archived, ()) = tokio::join!(shop.archive_now("a"), replacing);
+    assert_eq!(archived, Err(crate::WorkflowError::NotEnded("a".to_owned())));
+    assert_eq!(histories(&bucket).await, 1);
+    setup.pass(2 * upload.as_secs()).await;
+    assert_eq!(histories(&bucket).await, 0);
+    assert_eq!(shop.get("a", Until::Now, true).await.unwrap().unwrap().input.unwrap(), "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_at_any_commit_keeps_the_history_and_leaves_one_object() {
+    // The mark of the bucket, the note to delete the object, and the move; each crash comes with a commit that takes effect.
+    for commits in 0..=3 {
+        let setup = Setup::new();
+        let bucket = bucket();
+        let shop = setup.shop_with(Storage::default()).await;
+        shop.start(start("a", "sequence", "1")).await.unwrap();
+        end(&shop, "a").await;
+        let history = shop.history("a").await.unwrap();
+        shop.close().await;
+
+        let crashing = setup.without_worker(commits);
+        crashing.0.vault.configure(Arc::new(archiving(&bucket)));
+        tokio::select! {
+            biased;
+            done = crashing.archive_now("a") => panic!("{commits}: {done:?}"),
+            () = setup.pass(5) => {}
+        }
+        let next = setup.app_with("shop", archiving(&bucket)).await;
+        setup.pass(2 * 3_600).await;
+        assert!(is_archived(&next, "a").await, "{commits}");
+        assert_eq!(next.history("a").await.unwrap(), history, "{commits}");
+        assert_eq!(histories(&bucket).await, 1, "{commits}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_the_app_protect_what_was_archived_before_them() {
+    let setup = Setup::new();
+    let bucket = bucket();
+    let shop = setup.shop_with(archiving(&bucket)).await;
+    shop.start(start("a", "sequence", SECRET)).await.unwrap();
+    setup.pass(ARCHIVED_WITHIN).await;
+    let history = shop.history("a").await.unwrap();
+    for storage in [keys(Some('a'), None), keys(Some('b'), Some('a'))] {
+        configure(&shop, with_archive(&bucket, storage));
+        assert_eq!(reencrypt(&shop, false).await, (2, 0));
+    }
+    configure(&shop, with_archive(&bucket, keys(Some('b'), None)));
+    assert_eq!(shop.history("a").await.unwrap(), history);
+    let without_key = setup.app_with("shop", archiving(&bucket)).await;
+    assert_eq!(lack(without_key.history("a").await), Some(Lack::Key));
+}

@@ -1,0 +1,230 @@
+//! Which key the rows of an app are encrypted with, and what waits for a key that this process lacks.
+//!
+//! The store has the public key of each encrypted app, and that row decides, not the settings of the process that writes. So
+//! another app, or a runtime with wrong settings, neither stores plain text nor uses a key that the app's runtimes lack. Only a
+//! runtime that has the present key can replace it.
+
+use super::{
+    Storage, Vault, reason,
+    sealing::{Sealer, key_id},
+};
+use crate::{
+    extension::owner_of,
+    hub::{Hub, Workflows, locked},
+};
+use bytes::Bytes;
+use outrigger_cipher::PublicKey;
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::{Corrupt, Level, StoreFault, Table, TransactError, Tx, Write};
+use outrigger_work::{Scan, until_done};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::sync::{Notify, watch};
+
+const KEYS_IN_USE: Table<(String,), KeyInUse> = Table::new(0x0660);
+
+const COMMIT_WITHIN: Duration = Duration::from_secs(10);
+/// How often the waiting instances are tried again, since another runtime may have rewritten their rows.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// What each of them adds to that, so that many cost a small share of the time.
+const RETRY_PAUSE_PER_INSTANCE: Duration = Duration::from_millis(1);
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+struct KeyInUse {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(bytes = "bytes", tag = "2")]
+    public_key: Bytes,
+}
+
+impl KeyInUse {
+    fn sealer(self, storage: &Storage) -> Result<Sealer, Corrupt> {
+        let bytes = self.public_key[..].try_into().map_err(|_| Corrupt("not a public key"))?;
+        let public_key = PublicKey(bytes);
+        Ok(Sealer { name: self.name, public_key, key: storage.key(key_id(public_key)).cloned() })
+    }
+}
+
+/// By app; one that is missing is not encrypted.
+pub(super) type Sealers = BTreeMap<String, Sealer>;
+
+/// What a process knows about the keys in use.
+#[derive(Default)]
+pub(super) struct Keyring {
+    known: Mutex<Known>,
+    /// Held while the keys are read, so that an older result never replaces a newer one.
+    reading: tokio::sync::Mutex<()>,
+    /// The name of the app's own key, while this process lacks it.
+    pub(super) missing: watch::Sender<Option<String>>,
+    pub(super) waiting: Mutex<Waiting>,
+    has_waiting: Notify,
+}
+
+#[derive(Default)]
+struct Known {
+    /// `None` until they have been read with the present settings.
+    sealers: Option<Arc<Sealers>>,
+    /// Counts the changes of the settings.
+    generation: u64,
+}
+
+/// The instances that have work, and whose data this process cannot read.
+#[derive(Default)]
+pub(super) struct Waiting {
+    /// The name of the engine and the id of each.
+    pub(super) instances: BTreeSet<(String, String)>,
+    /// Why the last one waits.
+    pub(super) reason: String,
+}
+
+impl Keyring {
+    fn sealers(&self) -> Option<Arc<Sealers>> {
+        locked(&self.known).sealers.clone()
+    }
+
+    /// Whether no app is known to encrypt.
+    pub(super) fn is_nothing_encrypted(&self) -> bool {
+        locked(&self.known).sealers.as_ref().is_some_and(|sealers| sealers.is_empty())
+    }
+
+    /// Has the settings take effect in the store before the next write.
+    pub(super) fn announce_again(&self) {
+        let mut known = locked(&self.known);
+        known.sealers = None;
+        known.generation += 1;
+    }
+}
+
+impl Vault {
+    /// How the rows of each app are to be encrypted.
+    pub(super) async fn sealers(&self) -> Result<Arc<Sealers>, StoreFault> {
+        match self.keys.sealers() {
+            Some(sealers) => Ok(sealers),
+            None => Box::pin(self.read_sealers(false)).await,
+        }
+    }
+
+    async fn read_sealers(&self, is_outdated: bool) -> Result<Arc<Sealers>, StoreFault> {
+        let _reading = self.keys.reading.lock().await;
+        let generation = locked(&self.keys.known).generation;
+        let known = self.keys.sealers();
+        if let Some(sealers) = known.as_ref().filter(|_| !is_outdated) {
+            return Ok(Arc::clone(sealers));
+        }
+        let storage = self.storage();
+        if storage.primary.is_some() || storage.allows_unencrypted {
+            self.announce(&storage, known.is_none()).await?;
+        }
+        let snapshot = self.stored.snapshot(Level::Linearizable).await?;
+        let mut sealers = Sealers::new();
+        for row in Scan::new(&*snapshot, &KEYS_IN_USE, KEYS_IN_USE.range(&())).rows().await? {
+            sealers.insert(row.key.0, row.value.sealer(&storage)?);
+        }
+        let sealers = Arc::new(sealers);
+        let mut known = locked(&self.keys.known);
+        if known.generation == generation {
+            known.sealers = Some(Arc::clone(&sealers));
+            let missing = sealers.get(&self.app).filter(|sealer| sealer.key.is_none());
+            self.keys.missing.send_replace(missing.map(|sealer| sealer.name.clone()));
+        }
+        Ok(sealers)
+    }
+
+    /// Stores the app's key, or that it has none. A key in use is changed only by settings that are `new`, since runtimes with
+    /// old and new settings would otherwise overrule each other without end.
+    async fn announce(&self, storage: &Storage, are_new: bool) -> Result<(), StoreFault> {
+        let row = (self.app.clone(),);
+        let body = async |tx: Tx| {
+            let stored = tx.get(&KEYS_IN_USE, &row).await?;
+            let in_use = stored.map(|(key, _)| key.sealer(storage)).transpose()?;
+            if in_use.is_some() && !are_new {
+                return Ok(());
+            }
+            if let Some(primary) = &storage.primary {
+                let public_key = primary.public_key();
+                if in_use.is_none_or(|it| it.key.is_some() && it.public_key != public_key) {
+                    let name = primary.name().to_owned();
+                    let public_key = Bytes::copy_from_slice(&public_key.0);
+                    tx.put(&KEYS_IN_USE, &row, &KeyInUse { name, public_key }, None);
+                }
+            } else if in_use.is_some() {
+                tx.write(Write::Delete { key: KEYS_IN_USE.key(&row) });
+            }
+            Ok::<_, TransactError<StoreFault>>(())
+        };
+        let deadline = Deadline::after(&**self.stored.world(), COMMIT_WITHIN);
+        self.stored.transact(deadline, body).await.map(drop).map_err(TransactError::into_error)
+    }
+
+    /// Whether the app's own rows are encrypted, as far as this process knows.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.storage.borrow().primary.is_some()
+            || self.keys.sealers().is_some_and(|sealers| sealers.contains_key(&self.app))
+    }
+
+    /// Whether this process lacks the app's own key. It then leaves the instances to other processes.
+    pub(crate) fn is_locked_out(&self) -> bool {
+        self.keys.missing.borrow().is_some()
+    }
+
+    pub(crate) async fn until_locked_out(&self) {
+        drop(self.keys.missing.subscribe().wait_for(Option::is_some).await);
+    }
+}
+
+impl Hub {
+    /// Whether this engine's rows are encrypted with a key that this process lacks.
+    pub(crate) async fn lacks_key(&self) -> Result<bool, StoreFault> {
+        let sealers = self.vault.sealers().await?;
+        Ok(sealers.get(owner_of(&self.app)).is_some_and(|sealer| sealer.key.is_none()))
+    }
+
+    /// Remembers to wake an instance whose runner gives up after `fault`. Another app's instance is left to that app.
+    pub(crate) fn wait_for_vault(&self, instance: &str, fault: &StoreFault) {
+        if owner_of(&self.app) != self.vault.app {
+            return;
+        }
+        let mut waiting = locked(&self.vault.keys.waiting);
+        waiting.instances.insert((self.app.clone(), instance.to_owned()));
+        let reason = reason(fault);
+        if waiting.reason != reason {
+            tracing::error!(app = self.app, instance, reason, "a workflow waits");
+            waiting.reason = reason;
+        }
+        self.vault.keys.has_waiting.notify_one();
+    }
+}
+
+impl Workflows {
+    /// Keeps the keys in use up to date, and wakes the waiting instances whenever they may have become readable.
+    pub(super) async fn follow_keys(&self) {
+        let vault = &self.0.vault;
+        let world = &**self.0.world();
+        let mut rows = vault.stored.watch(KEYS_IN_USE.range(&()));
+        let mut settings = vault.storage.subscribe();
+        loop {
+            until_done(world, "the keys of workflows", || vault.read_sealers(true)).await;
+            let waiting = std::mem::take(&mut locked(&vault.keys.waiting).instances);
+            let pause = RETRY_PAUSE + RETRY_PAUSE_PER_INSTANCE * waiting.len() as u32;
+            for (name, instance) in waiting {
+                let engine = self.engines().find(|engine| engine.app() == name);
+                if let Some(engine) = engine {
+                    engine.0.wake_in_turn(&instance, true).await;
+                }
+            }
+            let retry = async {
+                vault.keys.has_waiting.notified().await;
+                world.sleep(pause).await;
+            };
+            tokio::select! {
+                biased;
+                _ = settings.changed() => {}
+                _ = rows.changed() => {}
+                () = retry => {}
+            }
+        }
+    }
+}
