@@ -80,7 +80,7 @@ enum WorkflowCommand {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Print instances with their input, output and history, as one line of JSON each.
+    /// Print instances with their input, output and history, as one line of JSON each. `check --from` reads them.
     Export {
         #[command(flatten)]
         search: Search,
@@ -195,9 +195,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
         WorkflowCommand::Failures { search, client_args } => {
             failures(&client_args, &context, &search).await?;
         }
-        WorkflowCommand::Export { search, runtime } => {
-            export(&runtime.client(&context)?, &search).await?
-        }
+        WorkflowCommand::Export { search, runtime } => export(&runtime, &context, &search).await?,
         WorkflowCommand::Check(args) => return Box::pin(check::run(*args, &context)).await,
         WorkflowCommand::Show { id, client_args } => show(&client_args, &context, &id).await?,
         WorkflowCommand::Queues(args) => return queues::run(args, &context).await,

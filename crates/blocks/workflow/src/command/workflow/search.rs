@@ -9,13 +9,14 @@ use crate::api::{
         CountWorkflows, FilterQuery, Filtered, ListWorkflowFailures, ListWorkflows, PageQuery,
     },
 };
+use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use outrigger_command::{
     Context, ProgramName,
     client::Client,
     failure::Failure,
     output::{self, Column, OutputFormat},
-    target::ClientArgs,
+    target::{ClientArgs, TargetArgs},
 };
 use outrigger_resources::json::Json;
 use outrigger_server::http::{
@@ -205,24 +206,41 @@ pub(super) async fn failures(
     Ok(())
 }
 
-pub(super) async fn export(client: &Client, search: &Search) -> Result<(), Failure> {
+/// The timeout is for each request, since an export may take long.
+pub(super) async fn export(
+    runtime: &TargetArgs,
+    context: &Context,
+    search: &Search,
+) -> Result<(), Failure> {
+    const PAGE_SIZE: usize = 100;
+    const READS_AT_ONCE: usize = 8;
+    let client = runtime.client(context)?;
+    let client = || client.within(runtime.port.timeout);
     let mut after = Some(String::new());
     while after.is_some() {
-        for ListedWorkflow { id, tags, .. } in search.page(client, ("id", &mut after), 100).await? {
-            // First, so that an instance which ends meanwhile is not exported as open without one.
-            let recording = super::check::recording(client, &id).await?;
-            let instance = GetWorkflow::call(client, [COMPONENT, &id]).response().await?;
-            let history = GetWorkflowHistory::call(client, [COMPONENT, &id]).response().await?;
-            if history.status == StatusCode::NOT_FOUND {
-                // Purged meanwhile.
-                continue;
-            }
-            let instance = answer::Json::<WorkflowStatus>::decode(instance, &what(&id))?;
-            let history = answer::Json::<WorkflowHistory>::decode(history, &what(&id))?;
-            let exported = Json::of(&instance).with("tags", Json::of(&tags));
-            let exported = exported.with("recording", Json::of(&recording));
-            output::line(&exported.with("history", Json::of(&history.events)).to_string());
+        let page = search.page(&client(), ("id", &mut after), PAGE_SIZE).await?;
+        let lines = stream::iter(page).map(|listed| exported(client(), listed));
+        let mut lines = lines.buffered(READS_AT_ONCE);
+        while let Some(line) = lines.next().await {
+            line?.iter().for_each(|line| output::line(&line.to_string()));
         }
     }
     Ok(())
+}
+
+/// `None` if the instance has been purged meanwhile.
+async fn exported(client: Client, listed: ListedWorkflow) -> Result<Option<Json>, Failure> {
+    let ListedWorkflow { id, tags, .. } = listed;
+    // First, so that an instance which ends meanwhile is not exported as open without one.
+    let recording = super::check::recording(&client, &id).await?;
+    let instance = GetWorkflow::call(&client, [COMPONENT, &id]).response().await?;
+    let history = GetWorkflowHistory::call(&client, [COMPONENT, &id]).response().await?;
+    if history.status == StatusCode::NOT_FOUND {
+        return Ok(None);
+    }
+    let instance = answer::Json::<WorkflowStatus>::decode(instance, &what(&id))?;
+    let history = answer::Json::<WorkflowHistory>::decode(history, &what(&id))?;
+    let exported = Json::of(&instance).with("tags", Json::of(&tags));
+    let exported = exported.with("recording", Json::of(&recording));
+    Ok(Some(exported.with("history", Json::of(&history.events))))
 }
