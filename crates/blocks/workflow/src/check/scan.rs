@@ -29,6 +29,10 @@ pub(crate) struct Selection<'a> {
 
 impl Selection<'_> {
     fn includes(&self, record: &Instance) -> bool {
+        // No code gets through the history until the retried steps have ended.
+        if !record.gaps().is_empty() {
+            return false;
+        }
         let is_scheduled = record.timers.iter().any(|timer| timer.number == START_TIMER);
         let is_starting = record.is_new && !is_scheduled;
         let proves_nothing = record.is_stalled || is_starting;
