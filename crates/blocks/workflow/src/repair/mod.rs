@@ -22,6 +22,7 @@ mod reopen;
 mod steps;
 
 pub use error::RetryError;
+pub(crate) use plan::quotes;
 pub(crate) use reopen::history_writes;
 pub(crate) use steps::outcome_of;
 

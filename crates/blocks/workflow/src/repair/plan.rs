@@ -167,7 +167,7 @@ impl Past {
 }
 
 /// Whether the `error` of an instance passes on the error of a step. The SDKs link the two by nothing but the message.
-pub(super) fn quotes(error: &TaskFailureDetails, cause: &TaskFailureDetails) -> bool {
+pub(crate) fn quotes(error: &TaskFailureDetails, cause: &TaskFailureDetails) -> bool {
     // The error of a paused instance is shortened.
     const QUOTED_BYTES_MAX: usize = 200;
     let message = &cause.error_message;

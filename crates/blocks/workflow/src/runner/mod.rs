@@ -19,6 +19,7 @@
 //! | `load.rs` | reading an instance, its history and its inbox |
 //! | `start.rs` | creating an instance |
 //! | `flow.rs` | queueing it for the limits of its key |
+//! | `summary.rs` | what a search needs to know of a turn |
 //! | `control.rs` | terminating, suspending and resuming; what follows the end |
 //! | `turns.rs` | a turn, from its events to its commit |
 //! | `dispatch.rs` | finding a worker that can run a turn |
@@ -39,6 +40,7 @@ mod remote;
 mod repairs;
 mod save;
 mod start;
+mod summary;
 mod turns;
 mod unawaited;
 

@@ -124,8 +124,7 @@ impl Runner {
         if commit.is_fenced {
             self.add_claims(&mut record, &taken, &mut commit);
         }
-        let history = self.loaded.as_ref().and_then(|loaded| loaded.events.as_ref());
-        record.summarize_turn(&events, history.map(|it| &it.past[..]));
+        self.summarize(&mut record, &events);
         commit.record = Some(record);
         if !self.commit(commit).await? {
             return Ok(false);

@@ -4,7 +4,7 @@
 //! the step that has failed: its name, the type of its error, the [pattern](super::pattern) of its message, and the place in the code.
 
 use super::{pattern::Data, terms::hash};
-use crate::{Instance, history::step_of, refusal::is_declined};
+use crate::{Instance, history::step_of, refusal::is_declined, repair};
 use outrigger_proto::workflows::{HistoryEvent, TaskFailureDetails, history_event::EventType};
 use std::fmt;
 
@@ -202,12 +202,11 @@ fn is_news(event: &HistoryEvent) -> bool {
     )
 }
 
-/// Whether the workflow's `failure` repeats that of a step. The SDKs link the two by nothing but the message.
+/// Whether the workflow's `failure` repeats that of a step.
 fn quotes(failure: &TaskFailureDetails, of_step: &TaskFailureDetails) -> bool {
-    match of_step.error_message.trim() {
-        "" => unwrapped(&failure.error_message).is_empty(),
-        message => failure.error_message.contains(message),
-    }
+    let are_both_empty =
+        of_step.error_message.is_empty() && unwrapped(&failure.error_message).is_empty();
+    are_both_empty || repair::quotes(failure, of_step)
 }
 
 /// A message without what the SDKs have put before it, for each workflow that has passed it on.

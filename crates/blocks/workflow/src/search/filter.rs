@@ -136,7 +136,7 @@ pub(super) fn unquoted(status: &str) -> Cow<'_, str> {
 
 /// A word that is no status.
 #[derive(Debug, thiserror::Error)]
-#[error("{word:?} is not a status: {advice}")]
+#[error("{word:?} is not a status ({advice})")]
 pub(crate) struct UnknownStatus {
     word: String,
     advice: String,

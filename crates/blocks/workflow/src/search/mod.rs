@@ -254,7 +254,10 @@ impl Workflows {
                     if is_cut { instances.last().map(|it| order.position_of(it)) } else { next };
                 (instances, end)
             }
-            None => self.in_order(filter, order, after, rows).await?,
+            None => {
+                drop(snapshot);
+                self.in_order(filter, order, after, rows).await?
+            }
         };
         for (id, instance) in &mut instances {
             if filter.custom_status.is_some() || filter.error_text.is_some() {

@@ -2,8 +2,7 @@
 //! neither the index nor a filter reads histories. Pure.
 
 use super::cause::{Diagnosis, diagnose};
-use crate::{Instance, history::decoded, time::micros};
-use bytes::Bytes;
+use crate::{Instance, time::micros};
 use outrigger_proto::workflows::{
     HistoryEvent, history_event::EventType, timer_created_event::Origin,
 };
@@ -156,35 +155,42 @@ impl Instance {
 
     /// Derives the summary from the whole `history`.
     pub(crate) fn summarize(&mut self, history: &[HistoryEvent]) {
-        self.summary = self.needs_summary().then(|| {
-            let mut summary = Box::<Summary>::default();
-            if !self.has_ended() {
-                summary.apply(history, &HashSet::new());
-            }
-            summary.diagnosis = self.failure.as_ref().map(|it| diagnose(self, it, history));
-            summary
-        });
+        self.summary = self.needs_summary().then(Box::default);
+        if !self.has_ended()
+            && let Some(summary) = &mut self.summary
+        {
+            summary.apply(history, &HashSet::new());
+        }
+        self.diagnose(history);
     }
 
-    /// Brings the summary up to date after a turn that has appended `events`, and whose claims are made. `history` includes
-    /// these events; it is `None` if the turn had no need to read it.
-    pub(crate) fn summarize_turn(&mut self, events: &[HistoryEvent], history: Option<&[Bytes]>) {
+    /// Finds the cause of its error, if it has one, among the `events` that its code has seen.
+    pub(crate) fn diagnose(&mut self, events: &[HistoryEvent]) {
+        let diagnosis = self.failure.as_ref().map(|failure| diagnose(self, failure, events));
+        if let Some(summary) = &mut self.summary {
+            summary.diagnosis = diagnosis;
+        }
+    }
+
+    /// Brings the summary up to date after a turn that has appended `events`, and whose claims are made. Returns `false` if that
+    /// takes the whole history.
+    pub(crate) fn summarize_turn(&mut self, events: &[HistoryEvent]) -> bool {
         if !self.needs_summary() {
             self.summary = None;
-            return;
+            return true;
+        }
+        if self.has_ended() {
+            return false;
         }
         if self.events as usize == events.len() {
-            self.summary = Some(Box::default());
+            self.summary.get_or_insert_default();
         }
-        match (&mut self.summary, history) {
-            (Some(summary), _) if self.failure.is_none() => {
-                let claimed = self.claims.iter().flat_map(|claim| &claim.activities);
-                summary.apply(events, &claimed.copied().collect());
-            }
-            (_, Some(history)) => {
-                self.summarize(&Vec::from_iter(history.iter().filter_map(|it| decoded(it).ok())));
-            }
-            (_, None) => {}
+        let Some(summary) = &mut self.summary else { return false };
+        let claimed = self.claims.iter().flat_map(|claim| &claim.activities);
+        summary.apply(events, &claimed.copied().collect());
+        if self.failure.is_none() {
+            summary.diagnosis = None;
         }
+        true
     }
 }

@@ -178,7 +178,7 @@ pub struct Filtered<Q> {
 /// A parameter that has no effect.
 #[derive(Clone, Debug, thiserror::Error)]
 enum Stray {
-    #[error("{0:?} is not a parameter: did you mean {1}?")]
+    #[error("{0:?} is not a parameter (did you mean {1}?)")]
     Misspelt(String, &'static str),
     #[error("{0:?} is not a parameter of this request")]
     Unknown(String),

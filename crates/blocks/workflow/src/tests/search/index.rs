@@ -2,12 +2,13 @@
 
 use super::{Setup, connect, filter, found, paged, rows_of, run, shop};
 use crate::{
-    Extension, Instance, Order, Rerun, Retention, WorkflowError,
+    Extension, Instance, Order, Rerun, Retention, Retry, WorkflowError,
     api::problems::problems,
     tables::{Keys, put},
 };
 use outrigger_kernel::World;
 use outrigger_proto::workflows::OrchestrationStatus;
+use outrigger_resources::saga::Options;
 use outrigger_server::{clock::rfc3339, problems::Apps};
 use serde_json::json;
 use std::time::Duration;
@@ -149,4 +150,35 @@ async fn failures_are_grouped_and_the_recent_ones_are_problems() {
     shop.close().await;
     setup.pass(3_600).await;
     assert_eq!(reported().await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_instance_has_the_cause_of_a_failed_one_until_it_is_retried() {
+    let setup = Setup::new();
+    let shop = shop(&setup).await;
+    let steps = json!({"steps": ["pay", "fail", "wait packed"]});
+    run(&setup, &shop, "failed", steps.clone()).await;
+    let mut options = Options::default();
+    options.pauses_on_error = true;
+    shop.set_options([("order".to_owned(), options)]);
+    run(&setup, &shop, "paused", steps).await;
+    run(&setup, &shop, "first", json!({"steps": ["raise"]})).await;
+    shop.suspend("paused", None).await.unwrap();
+    let (groups, _) = shop.failures(&filter(json!({}))).await.unwrap();
+    assert_eq!(Vec::from_iter(groups.iter().map(|group| group.count)), [2, 1]);
+    let of_step = json!({"error": "KeyError", "failedStep": "fail"});
+    assert_eq!(found(&shop, of_step.clone()).await, "failed paused");
+    assert_eq!(found(&shop, json!({"error": "ValueError", "status": ["stalled"]})).await, "first");
+
+    shop.resume("paused", None).await.unwrap();
+    setup.pass(1).await;
+    for id in ["failed", "paused"] {
+        let by_hand = Retry { result: Some("1".to_owned()), ..Retry::default() };
+        shop.retry(id, by_hand).await.unwrap();
+    }
+    setup.pass(1).await;
+    assert_eq!(found(&shop, of_step).await, "");
+    assert_eq!(found(&shop, json!({"waitingFor": "packed"})).await, "failed paused");
+    let problems = problems(&shop, &Apps::default(), &[].into()).await.unwrap();
+    assert!(problems.iter().all(|it| it.kind != "workflow-failures"), "{problems:?}");
 }
