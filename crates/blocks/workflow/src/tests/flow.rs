@@ -134,7 +134,7 @@ async fn a_key_is_a_queue_in_order_of_arrival_across_processes() {
 async fn inputs_without_a_key_share_one_and_long_keys_stay_apart() {
     let setup = Setup::new();
     let workflows = process(&setup, &[("event", ONE_AT_A_TIME)]);
-    let long = |end| format!(r#"{{"tenant": "{}{end}"}}"#, "€".repeat(5_000));
+    let long = |end| format!(r#"{{"tenant": "{}{end}"}}"#, "\u{20ac}".repeat(5_000));
     let inputs = ["{}".to_owned(), "no JSON".to_owned(), long(1), long(2), long(2)];
     for (id, input) in inputs.iter().enumerate() {
         workflows.start(start(&id.to_string(), "event", input)).await.unwrap();
