@@ -7,7 +7,7 @@ use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::{
-    Block, Components, Description, FromStore, Host,
+    Block, Blocks, Components, Description, FromStore, Host,
     factory::Factory,
     metrics::Sample,
     ownership::{Owned, StoredRow},
@@ -42,6 +42,14 @@ impl Block for WorkflowBlock {
         crate::row_owners::of(row)
     }
 
+    fn erase_quotes<'a>(
+        &self,
+        space: &'a Space,
+        _: &'static Blocks,
+    ) -> BoxFuture<'a, Result<(), StoreFault>> {
+        Box::pin(crate::batch::erase_quotes(space))
+    }
+
     fn intake_tables(&self) -> Vec<u16> {
         vec![crate::tables::INSTANCES.number()]
     }
@@ -63,6 +71,7 @@ impl Block for WorkflowBlock {
             // Other blocks have added their extensions by now.
             prepare_engines(host);
             workflows.start_vault(Some(&host.metrics));
+            host.part::<crate::batch::RunsBatches>().get_or_init(|| workflows.run_batches());
             use_settings(workflows, host.configuration.load().workflow.clone());
             let components = host.components.load_full();
             let documents = components.workflows.iter();

@@ -27,6 +27,7 @@
 //! | `check/` | the same for all open instances, before a deploy |
 //! | `ownership.rs`, `offers.rs` | which instances this process drives, and what wakes them |
 //! | `search/` | filters, the search index, causes of failures, derived tags |
+//! | `batch/` | one action on many instances, as a paced job in the store |
 //! | `family.rs`, `namespace.rs` | which instances are children; which apps an id reaches |
 //! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `waits.rs`, `listing.rs`, `stuck.rs` | client operations |
 //! | `signal.rs` | signal-with-start, and ids that are never reused |
@@ -49,6 +50,7 @@ mod activity;
 mod admission;
 mod announcements;
 pub mod api;
+mod batch;
 mod block;
 pub mod check;
 mod command;

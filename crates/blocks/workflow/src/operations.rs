@@ -268,7 +268,7 @@ impl Workflows {
         instance.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))
     }
 
-    async fn control_descendants(
+    pub(crate) async fn control_descendants(
         &self,
         root: (&str, &Instance),
         action: Action,
@@ -292,6 +292,11 @@ impl Workflows {
         event: EventType,
     ) -> Result<(), WorkflowError> {
         let row = self.send(id, instance, event).await?;
+        self.until_applied(id, row).await
+    }
+
+    /// Waits until the control event at the inbox key `row` has been applied, and sees to that.
+    pub(crate) async fn until_applied(&self, id: &str, row: Bytes) -> Result<(), WorkflowError> {
         // Only a runtime with the key can apply it, and none may be running.
         if self.0.lacks_key().await? {
             return Ok(());

@@ -55,7 +55,18 @@ impl Workflows {
     /// # Errors
     /// [`WorkflowError::NotFound`], [`WorkflowError::NotEnded`]; when the store cannot be read or written.
     pub async fn purge(&self, id: &str, recurse: bool, force: bool) -> Result<u32, WorkflowError> {
-        let mut instance = self.existing(id, Action::Purge).await?;
+        let instance = self.existing(id, Action::Purge).await?;
+        self.purge_found(id, instance, recurse, force).await
+    }
+
+    /// Purges this instance, and none that has its id later.
+    pub(crate) async fn purge_found(
+        &self,
+        id: &str,
+        mut instance: Instance,
+        recurse: bool,
+        force: bool,
+    ) -> Result<u32, WorkflowError> {
         if force {
             self.0.authorize_for(Action::Terminate, Some(&instance)).await?;
             self.terminate_found((id, &instance), None, recurse).await?;

@@ -252,6 +252,7 @@ impl Recovery for WorkflowBlock {
             instance.stop_clock(tx, &Keys::new(app, id), at_us);
         };
         Box::pin(async move {
+            crate::batch::cancel_restored(space).await?;
             let space = &without_keys(space);
             rewrite(space, &INSTANCES, can_be_stopped, stop).await?;
             withheld::withhold(space).await

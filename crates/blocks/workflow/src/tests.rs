@@ -5,6 +5,7 @@
 mod access;
 mod activities;
 mod archive;
+mod batches;
 mod check;
 mod crashes;
 mod deploys;

@@ -32,6 +32,15 @@ outrigger_server::catalogue! {
         "Check archiveStore in this runtime's workflow component, and whether that bucket is up.";
     WORKFLOW_ARCHIVE = "ERR_ARCHIVE_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_REENCRYPT = "ERR_REENCRYPT_WORKFLOWS", "", 500, Internal, "";
+    BATCH_INVALID = "ERR_WORKFLOW_BATCH_INVALID", "", 400, InvalidArgument,
+        "Correct the request; nothing was changed.";
+    BATCH_NO_MATCH = "ERR_WORKFLOW_BATCH_MATCH_NOT_FOUND", "", 404, NotFound,
+        "Check the filter; outrigger workflow list shows the instances that it finds.";
+    BATCH_NOT_FOUND = "ERR_WORKFLOW_BATCH_NOT_FOUND", "", 404, NotFound,
+        "Check the id; outrigger workflow batch list shows the batches of the last seven days.";
+    BATCH_LIMIT = "ERR_WORKFLOW_BATCH_LIMIT", "", 409, FailedPrecondition,
+        "Wait for a batch to end, or cancel one; outrigger workflow batch list shows them.";
+    BATCH = "ERR_WORKFLOW_BATCH", "", 500, Internal, "";
     WORKFLOW_START = "ERR_START_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_GET = "ERR_GET_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_PAUSE = "ERR_PAUSE_WORKFLOW", "", 500, Internal, "";

@@ -45,7 +45,7 @@ pub(super) fn text(content: &Bytes) -> Result<Option<String>, Fault> {
 
 /// The data of an event as JSON. An SDK fails the whole workflow over an event that is not, so plain text is made a
 /// string, and what looks like damaged JSON is refused.
-pub(super) fn event_data(content: &Bytes) -> Result<Option<String>, Fault> {
+pub(crate) fn event_data(content: &Bytes) -> Result<Option<String>, Fault> {
     let Some(text) = text(content)? else { return Ok(None) };
     let bare = text.trim_start_matches('\u{feff}');
     match serde_json::from_str::<serde::de::IgnoredAny>(bare) {

@@ -1,5 +1,6 @@
 //! Workflow API: management over HTTP and gRPC, and the durabletask service that workers and the workflow SDKs use.
 
+pub mod batches;
 pub(crate) mod codes;
 mod grpc;
 pub mod http;
@@ -18,6 +19,7 @@ mod waits;
 
 pub use crate::flow::api as queues;
 pub use crate::vault::api as storage;
+pub(crate) use grpc::event_data;
 pub(crate) use observer::Telemetry;
 pub use operation::{fault, find, start_once, status};
 
@@ -31,6 +33,7 @@ pub(crate) static ROUTES: &[&[Route]] = &[
     signal::ROUTES,
     retry::ROUTES,
     storage::ROUTES,
+    batches::ROUTES,
     http::OTHER_POSTS,
 ];
 pub(crate) static RPCS: &[&[Rpc]] = &[grpc::RPCS, tasks::RPCS];

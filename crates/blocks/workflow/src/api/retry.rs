@@ -65,7 +65,9 @@ pub struct RetriedWorkflow {
 }
 
 /// `null` is the result of most activities. Taken for no result, it would run the step again.
-fn even_null<'de, D: Deserializer<'de>>(given: D) -> Result<Option<Box<RawValue>>, D::Error> {
+pub(super) fn even_null<'de, D: Deserializer<'de>>(
+    given: D,
+) -> Result<Option<Box<RawValue>>, D::Error> {
     Box::deserialize(given).map(Some)
 }
 

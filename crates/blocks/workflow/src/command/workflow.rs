@@ -1,6 +1,9 @@
 //! `outrigger workflow`: lists workflow instances, shows their history, and controls them.
 
+mod batch;
 mod check;
+mod control;
+mod many;
 mod purge;
 mod queues;
 mod retries;
@@ -10,13 +13,11 @@ mod start;
 mod storage;
 
 use crate::api::{
-    http::{
-        GetWorkflow, GetWorkflowHistory, PauseWorkflow, RaiseEventWorkflow, RerunWorkflow,
-        ResumeWorkflow, TerminateWorkflow,
-    },
+    http::{GetWorkflow, GetWorkflowHistory, RaiseEventWorkflow, RerunWorkflow},
     messages::{RerunBody, StartedWorkflow},
     parameters::{StatusQuery, SuspendQuery, Tags},
 };
+use crate::batch::Verb;
 use outrigger_command::{
     Context, Outcome, ProgramName,
     failure::{Exit, Failure},
@@ -105,52 +106,13 @@ enum WorkflowCommand {
     Queues(queues::QueuesArgs),
     #[command(alias = "run")]
     Start(start::StartArgs),
-    /// Send an event to an instance.
     #[command(alias = "raise-event")]
-    Raise {
-        /// The instance; or INSTANCE/EVENT in one word.
-        id: String,
-        /// The event name that the workflow waits for.
-        event: Option<String>,
-        /// The event's data: JSON, `@file` or `-`.
-        #[arg(long, short = 'x', alias = "input", value_name = "JSON")]
-        data: Option<String>,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
-    /// Suspend an instance.
-    Suspend {
-        /// The instance.
-        id: String,
-        /// Also its child workflows.
-        #[arg(long)]
-        recursive: bool,
-        /// Accepted for Dapr's CLI, and not kept.
-        #[arg(long = "reason", short = 'r', hide = true)]
-        _reason: Option<String>,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
-    /// Resume a suspended instance.
-    Resume {
-        /// The instance.
-        id: String,
-        /// Also its child workflows.
-        #[arg(long)]
-        recursive: bool,
-        /// Accepted for Dapr's CLI, and not kept.
-        #[arg(long = "reason", short = 'r', hide = true)]
-        _reason: Option<String>,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
-    /// Terminate an instance and its child workflows.
-    Terminate {
-        /// The instance.
-        id: String,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
+    Raise(control::RaiseArgs),
+    /// Suspend instances.
+    Suspend(control::SuspendArgs),
+    /// Resume suspended instances.
+    Resume(control::SuspendArgs),
+    Terminate(control::TerminateArgs),
     /// Start a copy of a finished instance that continues from one of its activities, timers or child workflows.
     #[command(mut_arg("app_id", without_from_alias))]
     Rerun {
@@ -172,6 +134,7 @@ enum WorkflowCommand {
     Purge(purge::PurgeArgs),
     Archive(storage::ArchiveArgs),
     Reencrypt(storage::ReencryptArgs),
+    Batch(batch::BatchArgs),
 }
 
 const EVENTS: [Column; 7] = [
@@ -218,23 +181,11 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
             let call = RerunWorkflow::call(&client, [COMPONENT, &id]).json(&body);
             print_started(client_args.output.format(), &call.send(&what(&id)).await?);
         }
-        WorkflowCommand::Raise { id, event, data: given, client_args } => {
-            let (id, event) = instance_and_event(id, event)?;
-            let given = given.as_deref().map(data).transpose()?.unwrap_or_default();
-            raise(&client_args, &context, [&id, &event], given).await?;
-        }
-        WorkflowCommand::Suspend { id, recursive, client_args, .. } => {
-            let query = suspend_query(recursive);
-            control::<PauseWorkflow>(&client_args, &context, &id, &query, "pauses").await?;
-        }
-        WorkflowCommand::Resume { id, recursive, client_args, .. } => {
-            let query = suspend_query(recursive);
-            control::<ResumeWorkflow>(&client_args, &context, &id, &query, "goes on").await?;
-        }
-        WorkflowCommand::Terminate { id, client_args } => {
-            let query = Default::default();
-            control::<TerminateWorkflow>(&client_args, &context, &id, &query, "has ended").await?;
-        }
+        WorkflowCommand::Raise(args) => return args.run(&context).await,
+        WorkflowCommand::Suspend(args) => return args.run(Verb::Suspend, &context).await,
+        WorkflowCommand::Resume(args) => return args.run(Verb::Resume, &context).await,
+        WorkflowCommand::Terminate(args) => return args.run(&context).await,
+        WorkflowCommand::Batch(args) => return batch::run(args, &context).await,
         WorkflowCommand::Retry(args) => return retry::run(args, &context).await,
         WorkflowCommand::Archive(args) => return storage::archive(args, &context).await,
         WorkflowCommand::Reencrypt(args) => return storage::reencrypt(args, &context).await,
@@ -283,12 +234,10 @@ fn usage(what: &str) -> Failure {
 }
 
 /// The two words of `raise`, which Dapr's CLI writes as one with a slash.
-fn instance_and_event(id: String, event: Option<String>) -> Result<(String, String), Failure> {
-    match (event, id.split_once('/')) {
-        (Some(event), _) => Ok((id, event)),
-        (None, Some((id, event))) => Ok((id.to_owned(), event.to_owned())),
-        (None, None) => Err(usage("the name of the event is missing after the instance")),
-    }
+fn instance_and_event(word: &str) -> Result<(String, String), Failure> {
+    let missing = || usage("the name of the event is missing after the instance");
+    let (id, event) = word.split_once('/').ok_or_else(missing)?;
+    Ok((id.to_owned(), event.to_owned()))
 }
 
 /// `given` as it is written, so that long numbers keep their digits; as a string if it is not JSON.

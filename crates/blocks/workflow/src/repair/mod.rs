@@ -128,7 +128,7 @@ impl Instance {
     }
 
     /// When it last failed or was retried.
-    fn last_repair_us(&self) -> u64 {
+    pub(crate) fn last_repair_us(&self) -> u64 {
         self.ended_us.max(self.repair.as_ref().map_or(0, |repair| repair.retried_us))
     }
 }

@@ -28,6 +28,7 @@
 //!
 //! The tables from `0x0650` to `0x065f` are those of [flow control](crate::flow::tables).
 //! Those from `0x0660` to `0x066f` are for [encryption and the archive](crate::vault).
+//! `0x0640` to `0x064f` are those of [batches](crate::batch).
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 

@@ -1,7 +1,14 @@
-//! `outrigger workflow purge`: deletes the instances that are named, or all that have ended.
+//! `outrigger workflow purge`: deletes the instances that are named, those that match a filter, or all that have ended.
+//!
+//! The forms without a flag of a batch delete one instance after the other. They print each id, and work on a store that is on hold.
 
-use super::{COMPONENT, Search, done, what};
+use super::{
+    COMPONENT, Search, done,
+    many::{Many, Options},
+    what,
+};
 use crate::api::{http::PurgeWorkflow, parameters::PurgeQuery};
+use crate::batch::Verb;
 use http::StatusCode;
 use outrigger_command::{
     Context, Outcome, client::Client, failure::Failure, output, target::ClientArgs,
@@ -14,30 +21,37 @@ const ENDED: [&str; 4] = ["COMPLETED", "FAILED", "TERMINATED", "CANCELED"];
 
 /// Delete the data of finished instances and of their child workflows.
 #[derive(Clone, Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("which").required(true).args(["ids", "all", "older_than"]))]
 pub(super) struct PurgeArgs {
     /// The instances.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    /// All instances that have ended.
-    #[arg(long)]
-    all: bool,
     /// All that have ended and were created before this time: a timestamp, or how long ago, such as 24h.
-    #[arg(long = "all-older-than", value_name = "TIME")]
+    #[arg(long = "all-older-than", value_name = "TIME", conflicts_with_all = ["ids", "all", "until"])]
     older_than: Option<String>,
     /// With --all-older-than: those in this state instead.
-    #[arg(long = "all-filter-status", value_name = "STATE", conflicts_with_all = ["ids", "all"])]
-    status: Option<String>,
+    #[arg(long = "all-filter-status", value_name = "STATE", requires = "older_than", conflicts_with_all = ["ids", "all", "status"])]
+    older_status: Option<String>,
     /// Also delete a selected instance that has not ended.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    many: Many,
     #[command(flatten)]
     client_args: ClientArgs,
 }
 
 /// Purges each instance. One that cannot be purged does not stop the others; the last such failure is the result.
 pub(super) async fn run(args: PurgeArgs, context: &Context) -> Outcome {
-    let PurgeArgs { ids, older_than, status, force, client_args, .. } = args;
+    let PurgeArgs { ids, older_than, older_status: status, force, mut many, client_args } = args;
+    many.all |= older_than.is_some();
+    if many.needs_batch() {
+        many.search.until = many.search.until.or(older_than);
+        many.search.status = many.search.status.or(status);
+        let mut options = Options::default();
+        options.query.force = force.then_some(true).into();
+        return many.run(Verb::Purge, ids, options, &client_args, context).await;
+    }
+    many.check(&ids)?;
     let client = client_args.runtime.client(context)?;
     let is_search = ids.is_empty();
     let search = Search { status, until: older_than, ..Search::default() };

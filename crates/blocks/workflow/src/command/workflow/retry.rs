@@ -1,7 +1,12 @@
 //! `outrigger workflow retry`: lets a failed or paused instance go on.
 
-use super::{COMPONENT, as_json, what};
+use super::{
+    COMPONENT, as_json,
+    many::{Many, Options},
+    what,
+};
 use crate::api::retry::{RetriedWorkflow, RetryBody, RetryWorkflow};
+use crate::batch::Verb;
 use outrigger_command::{
     Context, Outcome, output,
     target::{ClientArgs, data, without_from_alias},
@@ -9,12 +14,13 @@ use outrigger_command::{
 use outrigger_server::http::Operation;
 use std::process::ExitCode;
 
-/// Let a failed or paused instance go on under its own id, without repeating its finished steps.
+/// Let failed or paused instances go on under their own ids, without repeating their finished steps.
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_arg("app_id", without_from_alias))]
 pub(super) struct RetryArgs {
-    /// The instance.
-    id: String,
+    /// The instances.
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
     /// Go on from this step, by its number in `history` [default: the steps that have failed].
     #[arg(long, value_name = "NUMBER")]
     from: Option<u32>,
@@ -25,16 +31,24 @@ pub(super) struct RetryArgs {
     #[arg(long)]
     alone: bool,
     #[command(flatten)]
+    many: Many,
+    #[command(flatten)]
     client_args: ClientArgs,
 }
 
 pub(super) async fn run(args: RetryArgs, context: &Context) -> Outcome {
-    let RetryArgs { id, from, result, alone, client_args } = args;
+    let RetryArgs { ids, from, result, alone, many, client_args } = args;
     let result = result.as_deref().map(data).transpose()?.and_then(|given| as_json(&given));
+    let Some(id) = many.single(&ids) else {
+        let mut options = Options::default();
+        options.query.from = from.into();
+        options.query.alone = alone.then_some(true).into();
+        options.body.result = result;
+        return many.run(Verb::Retry, ids, options, &client_args, context).await;
+    };
     let body = RetryBody { from, result, alone, by: operator(context), ..RetryBody::default() };
     let client = client_args.runtime.client(context)?;
-    let retried =
-        RetryWorkflow::call(&client, [COMPONENT, &id]).json(&body).send(&what(&id)).await?;
+    let retried = RetryWorkflow::call(&client, [COMPONENT, id]).json(&body).send(&what(id)).await?;
     let message = summary(&retried, body.result.is_some());
     output::done(client_args.output.format(), &message, "instanceID", &retried);
     if retried.dropped_events > 0 {

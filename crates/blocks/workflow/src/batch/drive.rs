@@ -1,0 +1,216 @@
+//! Drives one batch, a page of instances at a time.
+//!
+//! ```text
+//!   select a page --> commit: cursor, page, messages --> act on the page --> commit: counts --> rest
+//! ```
+//!
+//! Both commits depend on the slot's fence, and on the batch's row being as it was read. The cursor only moves forward, so an instance is
+//! taken once. Its message is part of the commit that takes it, so it is sent once. All that follows [can be repeated](super::actions),
+//! and is repeated by the next owner if it finds a page that is not counted.
+
+use super::{
+    COMMIT_WITHIN,
+    actions::{self, Actions},
+    pace,
+    selection::{Selected, Selection},
+    tables::{Outcome, PLANS, PROGRESS, Plan, Progress, State, Target, Verb},
+};
+use crate::{error::WorkflowError, hub::Workflows, tables::Keys};
+use futures_util::{StreamExt, stream};
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::{Level, Stamp, StoreFault, TransactError, Tx, Write};
+use outrigger_work::{RETRY_DELAY, Slot};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// How many instances of a page are acted on at a time: enough to share the disk's syncs, and few enough for relatives that conflict.
+const AT_ONCE: usize = 32;
+
+pub(super) struct Drive<'a> {
+    /// The workflows of the batch's app, as its client sees them.
+    workflows: Workflows,
+    key: (String, String),
+    plan: Plan,
+    slot: &'a Slot,
+}
+
+/// The row of the batch, and the revision of the commit that has written it.
+struct Stored {
+    progress: Progress,
+    revision: u64,
+}
+
+/// Whether a later attempt may succeed.
+fn is_passing(error: &WorkflowError) -> bool {
+    matches!(error, WorkflowError::Store(fault) if fault.is_transient() || matches!(fault, StoreFault::Full(_)))
+}
+
+impl<'a> Drive<'a> {
+    pub(super) fn new(own: &Workflows, key: (String, String), plan: Plan, slot: &'a Slot) -> Self {
+        let workflows = if plan.client == own.0.client {
+            own.clone()
+        } else {
+            let names = (plan.client.as_str(), own.app());
+            Workflows::for_client(own.0.space.clone(), names, own.0.ownership.lease)
+        };
+        for extension in own.extensions() {
+            if plan.extensions.iter().any(|name| name == extension.name) {
+                workflows.extension(*extension).expect_instances();
+            }
+        }
+        Self { workflows, key, plan, slot }
+    }
+
+    /// Runs the batch to its end, and returns its key. `running` is the number of the app's batches.
+    pub(super) async fn run(self, running: &AtomicU32) -> (String, String) {
+        let mut is_failing = false;
+        while !self.slot.draining.is_cancelled() {
+            match Box::pin(self.step(running)).await {
+                Ok(true) => is_failing = false,
+                Ok(false) => break,
+                Err(error) => {
+                    if !std::mem::replace(&mut is_failing, true) {
+                        let (app, batch) = &self.key;
+                        tracing::warn!(app, batch, %error, "the store failed for a batch; retrying");
+                    }
+                    self.workflows.0.world().sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+        self.key
+    }
+
+    /// Works off one page. Returns whether the batch goes on.
+    async fn step(&self, running: &AtomicU32) -> Result<bool, WorkflowError> {
+        let hub = &self.workflows.0;
+        let began = hub.world().mono();
+        let Some(mut stored) = self.read().await?.filter(|it| !it.progress.has_ended()) else {
+            // The plan has usually gone with the end. If it has not, it must not start this again and again.
+            hub.space.write(vec![Write::Delete { key: PLANS.key(&self.key) }]).await?;
+            return Ok(false);
+        };
+        if stored.progress.page.is_empty() {
+            let messages = self.take_page(&mut stored.progress).await?;
+            if !self.save(&mut stored, &messages).await? {
+                return Ok(true);
+            }
+        }
+        let page = std::mem::take(&mut stored.progress.page);
+        if !page.is_empty() {
+            self.act(&page, &mut stored).await?;
+            if !self.save(&mut stored, &[]).await? {
+                return Ok(true);
+            }
+        }
+        if stored.progress.has_ended() {
+            return Ok(false);
+        }
+        let keys = |target: &Target| {
+            Some(Keys::new(actions::engine_of(&self.workflows, target)?.app(), &target.id))
+        };
+        let page = page.iter().filter_map(keys).collect();
+        let running = running.load(Ordering::Relaxed);
+        pace::after_page(&self.workflows, &self.plan, began, page, running).await?;
+        Ok(true)
+    }
+
+    async fn read(&self) -> Result<Option<Stored>, StoreFault> {
+        let snapshot = self.workflows.0.space.snapshot(Level::Linearizable).await?;
+        let Some(value) = snapshot.get(&PROGRESS.key(&self.key)).await? else { return Ok(None) };
+        Ok(Some(Stored { revision: value.revision, progress: PROGRESS.decode(value.bytes)? }))
+    }
+
+    fn actions(&self) -> Actions<'_> {
+        Actions { workflows: &self.workflows, plan: &self.plan, batch: &self.key.1 }
+    }
+
+    /// Moves the cursor over the next instances. Returns the writes that send them their messages, the message of each first and in order.
+    async fn take_page(&self, progress: &mut Progress) -> Result<Vec<Write>, WorkflowError> {
+        let selecting = async {
+            let selection = Selection::of(&self.plan)?;
+            let size = pace::page_size(&self.plan);
+            selection.page(&self.workflows, progress.cursor.as_deref(), size).await
+        };
+        let (page, next) = match selecting.await {
+            Ok(found) => found,
+            Err(error) if is_passing(&error) => return Err(error),
+            Err(error) => {
+                progress.cancel(format!("its instances cannot be selected: {error}"));
+                return Ok(Vec::new());
+            }
+        };
+        progress.is_exhausted = next.is_none();
+        progress.cursor = next;
+        let mut messages = Vec::new();
+        let mut notices = Vec::new();
+        for Selected { engine, id, instance } in page {
+            match self.actions().admit(engine, &id, instance.as_ref()).await {
+                Ok(Some(instance)) => {
+                    let keys = Keys::new(engine.app(), &id);
+                    if let Some(message) = self.actions().message(instance) {
+                        messages.extend(keys.enqueue_writes_in(instance.lane(), &message));
+                        notices.push(keys.notice_write());
+                    }
+                    let extension = engine.0.extension().map_or("", |it| it.name).to_owned();
+                    let first_run = instance.first_run.clone();
+                    progress.page.push(Target { extension, id, first_run });
+                }
+                Ok(None) => progress.count(&id, Outcome::Skipped),
+                Err(error) if is_passing(&error) => return Err(error),
+                Err(error) => progress.count(&id, Outcome::Failed(error.to_string())),
+            }
+        }
+        messages.append(&mut notices);
+        Ok(messages)
+    }
+
+    /// Completes the action for each instance of the page, and counts them.
+    async fn act(&self, page: &[Target], stored: &mut Stored) -> Result<(), WorkflowError> {
+        let actions = self.actions();
+        let revision = stored.revision;
+        let mut acting = Vec::new();
+        for (target, index) in page.iter().zip(0..) {
+            acting.push(Box::pin(actions.complete(target, Stamp { revision, index })));
+        }
+        let results: Vec<_> = stream::iter(acting).buffered(AT_ONCE).collect().await;
+        // A batch that is being cancelled does not wait for the store to get better.
+        let tries_again = stored.progress.state() == State::Running;
+        for (target, result) in page.iter().zip(results) {
+            let outcome = match result {
+                Ok(outcome) => outcome,
+                Err(error) if tries_again && is_passing(&error) => return Err(error),
+                Err(error) => Outcome::Failed(error.to_string()),
+            };
+            stored.progress.count(&target.id, outcome);
+        }
+        Ok(())
+    }
+
+    /// Commits the batch's row together with `messages`. Returns `false`, and writes nothing, if somebody else has changed the row.
+    async fn save(&self, stored: &mut Stored, messages: &[Write]) -> Result<bool, WorkflowError> {
+        let hub = &self.workflows.0;
+        stored.progress.end_if_over(hub.now_us());
+        let Stored { progress, revision } = &*stored;
+        let body = |tx: Tx| async move {
+            if !self.slot.fence.holds(&tx).await? {
+                self.slot.draining.cancel();
+                return Ok(false);
+            }
+            let current = tx.get_raw(&PROGRESS.key(&self.key)).await?;
+            if current.is_none_or(|it| it.revision != *revision) {
+                return Ok(false);
+            }
+            // A purge is how a full store gets room, and any batch has to be able to end there.
+            if self.plan.verb() == Verb::Purge || progress.page.is_empty() {
+                tx.making_room();
+            }
+            messages.iter().for_each(|write| tx.write(write.clone()));
+            progress.store(&tx, &self.key);
+            Ok::<_, TransactError<WorkflowError>>(true)
+        };
+        let deadline = Deadline::after(&**hub.world(), COMMIT_WITHIN);
+        let saved = hub.space.transact(deadline, body).await;
+        let (is_saved, committed) = saved.map_err(TransactError::into_error)?;
+        stored.revision = committed.revision;
+        Ok(is_saved)
+    }
+}

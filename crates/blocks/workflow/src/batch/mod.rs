@@ -1,0 +1,245 @@
+//! Batches: one action on many instances, as a job in the store.
+//!
+//! Any process of the app runs a batch, under a fence, and goes on where another has stopped. Each instance gets the action once.
+//! Instances that are created after the batch has begun are left alone.
+//!
+//! | file | what |
+//! |---|---|
+//! | `mod.rs` | starting, reading and cancelling batches; restores and erasure |
+//! | `tables.rs` | the stored rows |
+//! | `selection.rs` | the instances of a batch |
+//! | `owner.rs` | which process runs the batches |
+//! | `drive.rs` | the pages of one batch, and why a crash repeats nothing |
+//! | `actions.rs` | what happens to one instance |
+//! | `pace.rs` | how a batch yields to other work |
+
+mod actions;
+mod drive;
+mod owner;
+mod pace;
+mod selection;
+mod tables;
+
+pub(crate) use owner::RunsBatches;
+pub(crate) use tables::{Plan, Progress, State, Verb};
+
+use crate::{
+    Count,
+    access::{Action, Subject},
+    error::WorkflowError,
+    hub::Workflows,
+};
+use outrigger_kernel::Deadline;
+use outrigger_keyspace::{Direction, KeyRange, Level, Space, StoreFault, TransactError, Tx};
+use outrigger_server::quotes::{self, ERASED};
+use outrigger_work::{Limit, Scan, idempotency::Receipt, rewrite};
+use selection::Selection;
+use std::time::Duration;
+use tables::{PLANS, PROGRESS};
+
+/// How many batches of one app may run at a time.
+const RUNNING_MAX: usize = 16;
+const COMMIT_WITHIN: Duration = Duration::from_secs(10);
+/// Why a restore cancels a batch.
+const RESTORED: &str =
+    "the store was restored from a backup, and the batch may have gone on after that was taken";
+
+/// Why a request about a batch has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum BatchError {
+    #[error("no instance that matches the filter is in a state to {}, so nothing was changed", .0.name())]
+    NoMatch(Verb),
+    #[error("the app has {RUNNING_MAX} running batches already")]
+    TooMany,
+    #[error("there is no batch {0:?}")]
+    NotFound(String),
+    #[error(transparent)]
+    Workflow(#[from] WorkflowError),
+}
+
+impl From<StoreFault> for BatchError {
+    fn from(fault: StoreFault) -> Self {
+        Self::Workflow(fault.into())
+    }
+}
+
+/// A request to start a batch.
+pub(crate) struct NewBatch {
+    /// From [`Workflows::new_batch_id`].
+    pub(crate) id: String,
+    /// From [`Workflows::new_plan`].
+    pub(crate) plan: Plan,
+    /// The selection, for people.
+    pub(crate) selection: String,
+}
+
+impl Workflows {
+    /// The plan of a batch of this client that begins now. It lacks its selection.
+    pub(crate) fn new_plan(&self, verb: Verb) -> Plan {
+        let engines = self.engines_in_use();
+        let extensions = engines.iter().filter_map(|engine| engine.0.extension());
+        Plan {
+            verb: verb.into(),
+            as_of_us: self.0.now_us(),
+            client: self.0.client.clone(),
+            extensions: extensions.map(|it| it.name.to_owned()).collect(),
+            ..Plan::default()
+        }
+    }
+
+    /// Ids sort by the time at which they are made.
+    pub(crate) fn new_batch_id(&self) -> String {
+        let world = self.0.world();
+        format!("{:013x}{:05x}", world.wall_us(), world.random() & 0xf_ffff)
+    }
+
+    /// How many instances a batch with this plan would take.
+    pub(crate) async fn count_for(&self, plan: &Plan) -> Result<Count, WorkflowError> {
+        Selection::of(plan)?.count(self).await
+    }
+
+    /// Stores a batch, and `receipt` in the same commit. A process of the app then runs it.
+    pub(crate) async fn start_batch(
+        &self,
+        new: NewBatch,
+        receipt: Option<&Receipt>,
+    ) -> Result<(), BatchError> {
+        let NewBatch { id, plan, selection } = new;
+        let hub = &self.0;
+        let selected = Selection::of(&plan)?;
+        selected.authorize(self).await?;
+        let count = selected.count(self).await?;
+        if count.instances == 0 && count.is_complete {
+            return Err(BatchError::NoMatch(plan.verb()));
+        }
+        let progress = &Progress {
+            verb: plan.verb,
+            selection,
+            started_by: plan.started_by.clone(),
+            created_us: hub.now_us(),
+            total: count.instances,
+            is_total_partial: !count.is_complete,
+            ..Progress::default()
+        };
+        let key = &(hub.app.clone(), id);
+        let plan = &plan;
+        let body = |tx: Tx| async move {
+            let running = PLANS.range(&(hub.app.clone(),));
+            let running = tx.scan(&running, RUNNING_MAX, Direction::Forward).await?;
+            if running.more || running.entries.len() >= RUNNING_MAX {
+                return Err(TransactError::Refused(BatchError::TooMany));
+            }
+            if let Some(receipt) = receipt
+                && !receipt.add_to(&tx).await?
+            {
+                // The caller responds as it did to the earlier request with that key.
+                return Ok(());
+            }
+            if plan.verb() == Verb::Purge {
+                tx.making_room();
+            }
+            tx.put(&PLANS, key, plan, None);
+            progress.store(&tx, key);
+            Ok(())
+        };
+        self.commit_batch(body).await
+    }
+
+    /// The progress of a batch.
+    pub(crate) async fn get_batch(&self, id: &str) -> Result<Progress, BatchError> {
+        self.0.authorize(Action::Get, Subject::All).await?;
+        self.read_batch(id).await
+    }
+
+    /// The same without a check of the access policy.
+    pub(crate) async fn read_batch(&self, id: &str) -> Result<Progress, BatchError> {
+        let key = &self.batch_key(id)?;
+        self.commit_batch(|tx: Tx| async move { existing(&tx, key).await }).await
+    }
+
+    /// Up to `max` batches that are older than `after`, the newest first, and whether there are more.
+    pub(crate) async fn batches(
+        &self,
+        after: Option<&str>,
+        max: usize,
+    ) -> Result<(Vec<(String, Progress)>, bool), BatchError> {
+        let hub = &self.0;
+        hub.authorize(Action::Get, Subject::All).await?;
+        let all = PROGRESS.range(&(hub.app.clone(),));
+        let range = match after {
+            Some(id) => KeyRange::new(all.start, PROGRESS.key(&self.batch_key(id)?)),
+            None => all,
+        };
+        let snapshot = hub.space.snapshot(Level::Linearizable).await.map_err(StoreFault::from)?;
+        let limit = Limit { rows: max, bytes: 1 << 20 };
+        let mut scan = Scan::new(&*snapshot, &PROGRESS, range).backward().limit(limit);
+        let rows = scan.rows().await?;
+        Ok((rows.into_iter().map(|row| (row.key.1, row.value)).collect(), scan.has_more()))
+    }
+
+    /// Has a batch take no further instances. It ends as soon as those in progress are counted.
+    pub(crate) async fn cancel_batch(&self, id: &str) -> Result<Progress, BatchError> {
+        let hub = &self.0;
+        let key = &self.batch_key(id)?;
+        let body = |tx: Tx| async move {
+            let plan = tx.get(&PLANS, key).await?.map(|(plan, _)| plan);
+            // An app may always stop what it has started.
+            if plan.as_ref().is_none_or(|plan| plan.client != hub.client) {
+                let action = plan.map_or(Action::Get, |plan| plan.verb().action());
+                let allowed = hub.authorize(action, Subject::All).await;
+                allowed.map_err(|denied| TransactError::Refused(denied.into()))?;
+            }
+            let mut progress = existing(&tx, key).await?;
+            if progress.state() == State::Running {
+                progress.cancel(String::new());
+                progress.end_if_over(hub.now_us());
+                tx.making_room();
+                progress.store(&tx, key);
+            }
+            Ok(progress)
+        };
+        self.commit_batch(body).await
+    }
+
+    fn batch_key(&self, id: &str) -> Result<(String, String), BatchError> {
+        crate::operations::check(id).map_err(|_| BatchError::NotFound(id.to_owned()))?;
+        Ok((self.0.app.clone(), id.to_owned()))
+    }
+
+    async fn commit_batch<T, F, Fut>(&self, body: F) -> Result<T, BatchError>
+    where
+        F: FnMut(Tx) -> Fut,
+        Fut: Future<Output = Result<T, TransactError<BatchError>>>,
+    {
+        let deadline = Deadline::after(&**self.0.world(), COMMIT_WITHIN);
+        Ok(self.0.space.transact(deadline, body).await.map_err(TransactError::into_error)?.0)
+    }
+}
+
+async fn existing(tx: &Tx, key: &(String, String)) -> Result<Progress, TransactError<BatchError>> {
+    match tx.get(&PROGRESS, key).await? {
+        Some((progress, _)) => Ok(progress),
+        None => Err(TransactError::Refused(BatchError::NotFound(key.1.clone()))),
+    }
+}
+
+/// Cancels the batches of all apps in a store that has just been restored.
+pub(crate) async fn cancel_restored(space: &Space) -> Result<(), StoreFault> {
+    let cancel = |tx: &Tx, key: &(String, String), mut progress: Progress| {
+        progress.page.clear();
+        progress.is_exhausted = false;
+        progress.cancel(RESTORED.to_owned());
+        progress.end_if_over(space.now().0 * 1_000);
+        progress.store(tx, key);
+    };
+    rewrite(space, &PROGRESS, |it| !it.has_ended(), cancel).await.map(drop)
+}
+
+/// Erases the [quotes] of all batches: their filters, and the ids and messages of their errors.
+pub(crate) async fn erase_quotes(space: &Space) -> Result<(), StoreFault> {
+    let erase = |_: &(String, String), progress: &mut Progress| {
+        ERASED.clone_into(&mut progress.selection);
+        progress.errors.clear();
+    };
+    quotes::erase_in(space, &PROGRESS, PROGRESS.range(&()), erase, |_, _| None).await
+}

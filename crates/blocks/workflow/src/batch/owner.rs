@@ -1,0 +1,113 @@
+//! Which process runs the batches of an app: the owner of a single slot, which the app's processes compete for only while there are batches.
+
+use super::{
+    drive::Drive,
+    tables::{PLANS, Plan},
+};
+use crate::hub::{Hub, Workflows};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::{Direction, KeyRange, Level, StoreFault};
+use outrigger_work::{Row, Scan, Slot, Slots, until_done};
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
+
+/// The name of the lock store that holds the groups.
+const STORE: &str = "workflow batches";
+/// How soon a process looks for batches again if the store was unreachable.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(2);
+
+/// A part of a host: shows that it takes part in running batches.
+pub(crate) struct RunsBatches;
+
+impl Workflows {
+    /// Has this process take part in running the app's batches until it stops. It needs no worker for that.
+    pub(crate) fn run_batches(&self) -> RunsBatches {
+        let workflows = self.clone();
+        let taking_part = async move { workflows.take_part_in_batches().await };
+        drop(self.0.world().spawn("workflow batches", Box::pin(taking_part)));
+        RunsBatches
+    }
+
+    async fn take_part_in_batches(&self) {
+        let hub = &self.0;
+        let slots = Slots::new(&hub.space, STORE, &hub.app, 1).with_lease(hub.ownership.lease);
+        while hub.until_batches(true).await {
+            let stop = async {
+                hub.until_batches(false).await;
+            };
+            Box::pin(slots.run(stop, |slot| own(self.clone(), slot))).await;
+        }
+    }
+}
+
+impl Hub {
+    fn plans(&self) -> KeyRange {
+        PLANS.range(&(self.app.clone(),))
+    }
+
+    /// Waits until the app has running batches, or until it has none. Returns `false` if this process stops first.
+    async fn until_batches(&self, are_running: bool) -> bool {
+        let watching = async {
+            let mut changes = self.space.watch(self.plans());
+            loop {
+                match self.has_plans().await {
+                    Ok(has_plans) if has_plans == are_running => return,
+                    Ok(_) => {
+                        changes.changed().await;
+                    }
+                    // An outage is not logged from here, since most apps have no batches.
+                    Err(_) => {
+                        let pause = Deadline::after(&**self.world(), LOOK_AGAIN_AFTER);
+                        let _changed = within(&**self.world(), pause, changes.changed()).await;
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.leaving.cancelled() => false,
+            () = self.stop.cancelled() => false,
+            () = watching => true,
+        }
+    }
+
+    async fn has_plans(&self) -> Result<bool, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        Ok(!snapshot.scan(&self.plans(), 1, Direction::Forward).await?.entries.is_empty())
+    }
+
+    async fn read_plans(&self) -> Result<Vec<Row<(String, String), Plan>>, StoreFault> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        Scan::new(&*snapshot, &PLANS, self.plans()).rows().await
+    }
+}
+
+/// The task of the slot: drives all batches side by side, so that a slow one delays no other. It may be cut off at any point.
+async fn own(workflows: Workflows, slot: Slot) {
+    let hub = &workflows.0;
+    let running = AtomicU32::new(0);
+    let mut changes = hub.space.watch(hub.plans());
+    let mut driven = BTreeSet::new();
+    let mut drives = FuturesUnordered::new();
+    loop {
+        for row in until_done(&**hub.world(), &hub.app, || hub.read_plans()).await {
+            if driven.insert(row.key.clone()) {
+                let drive = Drive::new(&workflows, row.key, row.value, &slot);
+                drives.push(Box::pin(drive.run(&running)));
+            }
+        }
+        running.store(driven.len() as u32, Ordering::Relaxed);
+        tokio::select! {
+            biased;
+            () = slot.draining.cancelled() => return,
+            Some(key) = drives.next() => {
+                driven.remove(&key);
+            }
+            _ = changes.changed() => {}
+        }
+    }
+}

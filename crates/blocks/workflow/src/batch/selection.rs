@@ -1,0 +1,166 @@
+//! The instances of a batch: those that it names, or those that match its filter and that its action would change.
+
+use super::tables::{Plan, Verb};
+use crate::{
+    Count, Filter, Order,
+    access::{Action, Subject},
+    error::WorkflowError,
+    hub::Workflows,
+    read::record,
+    tables::{Instance, Keys},
+};
+use outrigger_kernel::{Deadline, Wall};
+use outrigger_keyspace::{Corrupt, Level, StoreFault};
+use outrigger_proto::workflows::OrchestrationStatus::{
+    self, ContinuedAsNew, Failed, Pending, Running, Stalled, Suspended,
+};
+use std::time::Duration;
+
+/// How long counting goes on, and how many instances it reads at a time.
+const COUNT_WITHIN: Duration = Duration::from_secs(5);
+const COUNT_PAGE: usize = 1_000;
+
+pub(super) struct Selection<'a> {
+    plan: &'a Plan,
+    /// `None` if the plan has ids.
+    filter: Option<Filter>,
+}
+
+/// An id, and the engine that has its instance.
+pub(super) struct Selected<'a> {
+    pub(super) engine: &'a Workflows,
+    pub(super) id: String,
+    pub(super) instance: Option<Instance>,
+}
+
+/// Some instances, and the position after which the next ones follow; `None` if these are the last.
+type Page<'a> = (Vec<Selected<'a>>, Option<String>);
+
+impl Verb {
+    /// The statuses in which an instance can get the action; empty for all. The index then spares reading the others.
+    fn statuses(self) -> &'static [OrchestrationStatus] {
+        match self {
+            Self::Resume => &[Suspended],
+            Self::Suspend | Self::Terminate => {
+                &[Pending, Running, ContinuedAsNew, Stalled, Suspended]
+            }
+            // A saga that waits for an operator is running.
+            Self::Retry | Self::Raise => {
+                &[Pending, Running, ContinuedAsNew, Stalled, Suspended, Failed]
+            }
+            Self::Purge | Self::Unknown => &[],
+        }
+    }
+}
+
+impl<'a> Selection<'a> {
+    pub(super) fn of(plan: &'a Plan) -> Result<Self, StoreFault> {
+        if !plan.ids.is_empty() {
+            return Ok(Self { plan, filter: None });
+        }
+        // A condition that this release does not know is an error too, since the filter would select more without it.
+        let mut filter: Filter =
+            serde_json::from_str(&plan.filter).map_err(|_| Corrupt("not a filter of workflows"))?;
+        if filter.status.is_empty() {
+            filter.status = plan.verb().statuses().to_vec();
+        }
+        let end = Wall(plan.as_of_us / 1_000 + 1);
+        filter.until = Some(filter.until.map_or(end, |until| until.min(end)));
+        Ok(Self { plan, filter: Some(filter) })
+    }
+
+    /// Refuses a batch that the access policy does not allow. Each instance is checked again when its turn comes.
+    pub(super) async fn authorize(&self, workflows: &Workflows) -> Result<(), WorkflowError> {
+        let hub = &workflows.0;
+        if hub.client == hub.app {
+            return Ok(());
+        }
+        let mut actions = vec![self.plan.verb().action()];
+        actions.extend(self.plan.is_forced.then_some(Action::Terminate));
+        for action in actions {
+            if let Some(filter) = &self.filter {
+                let subject = filter.name.as_deref().map_or(Subject::All, Subject::Named);
+                hub.authorize(action, subject).await?;
+            }
+            for id in &self.plan.ids {
+                hub.authorize_for(action, named(workflows, id).await?.instance.as_ref()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn count(&self, workflows: &Workflows) -> Result<Count, WorkflowError> {
+        if self.filter.is_none() {
+            return Ok(Count { instances: self.plan.ids.len() as u64, is_complete: true });
+        }
+        let world = &**workflows.0.world();
+        let deadline = Deadline::after(world, COUNT_WITHIN);
+        let mut instances = 0;
+        let mut after = None;
+        loop {
+            let (page, next) = self.page(workflows, after.as_deref(), COUNT_PAGE).await?;
+            instances += page.len() as u64;
+            after = next;
+            if after.is_none() || deadline.expired(world.mono()) {
+                return Ok(Count { instances, is_complete: after.is_none() });
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Up to `size` instances after the position `after`. An instance keeps its position whatever happens to it.
+    pub(super) async fn page<'w>(
+        &self,
+        workflows: &'w Workflows,
+        after: Option<&str>,
+        size: usize,
+    ) -> Result<Page<'w>, WorkflowError> {
+        let Some(filter) = &self.filter else {
+            return self.page_of_ids(workflows, after, size).await;
+        };
+        let found = Box::pin(workflows.search(filter, Order::Oldest, after, size)).await?;
+        let selected =
+            |(id, instance)| Selected { engine: workflows, id, instance: Some(instance) };
+        let mut page = Vec::from_iter(found.instances.into_iter().map(selected));
+        for engine in workflows.engines_in_use().into_iter().skip(1) {
+            let keys = Vec::from_iter(page.iter().map(|it| Keys::new(engine.app(), &it.id).record));
+            let snapshot = engine.0.space.snapshot(Level::Linearizable).await?;
+            for (selected, stored) in page.iter_mut().zip(snapshot.get_many(&keys).await?) {
+                if stored.is_some() {
+                    selected.engine = engine;
+                }
+            }
+        }
+        page.retain(|it| {
+            it.instance.as_ref().is_some_and(|found| self.plan.applies_to(it.engine, found))
+        });
+        Ok((page, found.next))
+    }
+
+    async fn page_of_ids<'w>(
+        &self,
+        workflows: &'w Workflows,
+        after: Option<&str>,
+        size: usize,
+    ) -> Result<Page<'w>, WorkflowError> {
+        let ids = &self.plan.ids;
+        let rest = &ids[ids.partition_point(|id| Some(id.as_str()) <= after)..];
+        let mut page = Vec::new();
+        for id in rest.iter().take(size) {
+            page.push(named(workflows, id).await?);
+        }
+        let next = page.last().filter(|_| rest.len() > size).map(|last| last.id.clone());
+        Ok((page, next))
+    }
+}
+
+/// The instance `id` in any engine of the app.
+async fn named<'w>(workflows: &'w Workflows, id: &str) -> Result<Selected<'w>, StoreFault> {
+    let id = id.to_owned();
+    for engine in workflows.engines_in_use().into_iter().rev() {
+        if let Some(instance) = record(&engine.0.space, engine.app(), &id).await? {
+            return Ok(Selected { engine, id, instance: Some(instance) });
+        }
+    }
+    Ok(Selected { engine: workflows, id, instance: None })
+}
