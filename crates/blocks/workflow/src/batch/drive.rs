@@ -13,14 +13,17 @@ use super::{
     actions::{self, Actions},
     pace,
     selection::{Selected, Selection},
-    tables::{Outcome, PLANS, PROGRESS, Plan, Progress, State, Target, Verb},
+    tables::{BATCH_DATA, Outcome, PLANS, PROGRESS, Plan, Progress, State, Target, Verb},
 };
 use crate::{error::WorkflowError, hub::Workflows, tables::Keys};
 use futures_util::{StreamExt, stream};
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Level, Stamp, StoreFault, TransactError, Tx, Write};
 use outrigger_work::{RETRY_DELAY, Slot};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, Ordering},
+};
 
 /// How many instances of a page are acted on at a time: enough to share the disk's syncs, and few enough for relatives that conflict.
 const AT_ONCE: usize = 32;
@@ -61,7 +64,7 @@ impl<'a> Drive<'a> {
     }
 
     /// Runs the batch to its end, and returns its key. `running` is the number of the app's batches.
-    pub(super) async fn run(self, running: &AtomicU32) -> (String, String) {
+    pub(super) async fn run(mut self, running: &AtomicU32) -> (String, String) {
         let mut is_failing = false;
         while !self.slot.draining.is_cancelled() {
             match Box::pin(self.step(running)).await {
@@ -80,8 +83,8 @@ impl<'a> Drive<'a> {
     }
 
     /// Works off one page. Returns whether the batch goes on.
-    async fn step(&self, running: &AtomicU32) -> Result<bool, WorkflowError> {
-        let hub = &self.workflows.0;
+    async fn step(&mut self, running: &AtomicU32) -> Result<bool, WorkflowError> {
+        let hub = Arc::clone(&self.workflows.0);
         let began = hub.world().mono();
         let Some(mut stored) = self.read().await?.filter(|it| !it.progress.has_ended()) else {
             // The plan has usually gone with the end. If it has not, it must not start this again and again.
@@ -113,9 +116,15 @@ impl<'a> Drive<'a> {
         Ok(true)
     }
 
-    async fn read(&self) -> Result<Option<Stored>, StoreFault> {
+    /// Reads the batch's row, and completes its plan with the data.
+    async fn read(&mut self) -> Result<Option<Stored>, StoreFault> {
         let snapshot = self.workflows.0.space.snapshot(Level::Linearizable).await?;
         let Some(value) = snapshot.get(&PROGRESS.key(&self.key)).await? else { return Ok(None) };
+        if self.plan.data.is_none()
+            && let Some(data) = snapshot.get(&BATCH_DATA.key(&self.key)).await?
+        {
+            self.plan.data = Some(BATCH_DATA.decode(data.bytes)?);
+        }
         Ok(Some(Stored { revision: value.revision, progress: PROGRESS.decode(value.bytes)? }))
     }
 

@@ -21,7 +21,7 @@ mod selection;
 mod tables;
 
 pub(crate) use owner::RunsBatches;
-pub(crate) use tables::{Plan, Progress, State, Verb};
+pub(crate) use tables::{BATCH_DATA, Plan, Progress, State, Verb};
 
 use crate::{
     Count,
@@ -104,7 +104,7 @@ impl Workflows {
         new: NewBatch,
         receipt: Option<&Receipt>,
     ) -> Result<(), BatchError> {
-        let NewBatch { id, plan, selection } = new;
+        let NewBatch { id, mut plan, selection } = new;
         let hub = &self.0;
         let selected = Selection::of(&plan)?;
         selected.authorize(self).await?;
@@ -122,6 +122,7 @@ impl Workflows {
             ..Progress::default()
         };
         let key = &(hub.app.clone(), id);
+        let data = &plan.data.take();
         let plan = &plan;
         let body = |tx: Tx| async move {
             let running = PLANS.range(&(hub.app.clone(),));
@@ -139,6 +140,9 @@ impl Workflows {
                 tx.making_room();
             }
             tx.put(&PLANS, key, plan, None);
+            if let Some(data) = data {
+                tx.put(&BATCH_DATA, key, data, None);
+            }
             progress.store(&tx, key);
             Ok(())
         };

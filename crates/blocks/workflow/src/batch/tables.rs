@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `0x0640` | app, batch | [`Progress`]: how far a batch is. It expires some time after the end |
 //! | `0x0641` | app, batch | [`Plan`]: what a batch does. It never changes, and exists until the batch ends |
+//! | `0x0642` | app, batch | the [`Plan::data`] of that plan. It has a row of its own, so that it can be encrypted |
 
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Table, Tx};
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 pub(super) const PROGRESS: Table<(String, String), Progress> = Table::new(0x0640);
 pub(super) const PLANS: Table<(String, String), Plan> = Table::new(0x0641);
+pub(crate) const BATCH_DATA: Table<(String, String), String> = Table::new(0x0642);
 
 /// How long a batch can be shown after its end.
 const KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -59,7 +61,7 @@ pub(crate) struct Plan {
     /// The name of the event to raise.
     #[prost(string, tag = "5")]
     pub(crate) event: String,
-    /// The data of that event, or the result that a retry gives a step.
+    /// The data of that event, or the result that a retry gives a step. It is stored in [`BATCH_DATA`].
     #[prost(string, optional, tag = "6")]
     pub(crate) data: Option<String>,
     /// Whether a suspension or resumption includes child workflows.
@@ -218,6 +220,7 @@ impl Progress {
         tx.put(&PROGRESS, key, self, self.has_ended().then(|| ended.plus(KEPT)));
         if self.has_ended() {
             tx.delete(&PLANS, key);
+            tx.delete(&BATCH_DATA, key);
         }
     }
 }

@@ -211,13 +211,17 @@ async fn a_batch_keeps_its_rate_stops_when_cancelled_and_is_erased_and_deleted_l
     setup.pass(60).await;
     let mut completed = 0;
     for id in &ids {
-        completed += u64::from(status(&shop, id).await == Some(Completed));
+        let instance = shop.get(id, Until::Now, false).await.unwrap().unwrap().instance;
+        // The workflow adds one to the data of the event.
+        completed += u64::from(instance.output.as_deref() == Some("8"));
     }
     assert_eq!(completed, progress.done);
 
     let snapshot = shop.0.space.snapshot(Level::Linearizable).await.unwrap();
-    let plans = KeyRange::prefix(0x0641_u16.to_be_bytes().to_vec());
-    assert!(snapshot.scan(&plans, 1, Direction::Forward).await.unwrap().entries.is_empty());
+    for plans_or_data in [0x0641_u16, 0x0642] {
+        let table = KeyRange::prefix(plans_or_data.to_be_bytes().to_vec());
+        assert!(snapshot.scan(&table, 1, Direction::Forward).await.unwrap().entries.is_empty());
+    }
     crate::batch::erase_quotes(&shop.0.space).await.unwrap();
     assert_eq!(shop.get_batch(&id).await.unwrap().selection, ERASED);
     shop.close().await;
