@@ -57,6 +57,7 @@ mod testkit;
 mod torture;
 mod whole;
 mod wire_fuzz;
+mod workflow_batches;
 mod workflow_check;
 mod workflow_storage;
 mod workflows;

@@ -53,7 +53,7 @@ impl<'a> Drive<'a> {
             own.clone()
         } else {
             let names = (plan.client.as_str(), own.app());
-            Workflows::for_client(own.0.space.clone(), names, own.0.ownership.lease)
+            Workflows::for_client(Arc::clone(&own.0.vault), names, own.0.ownership.lease)
         };
         for extension in own.extensions() {
             if plan.extensions.iter().any(|name| name == extension.name) {

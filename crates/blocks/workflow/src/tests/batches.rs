@@ -1,6 +1,10 @@
 //! Batches on the memory engine, with a simulated clock.
 
-use super::{Setup, start};
+use super::{
+    Setup,
+    encryption::{SECRET, keys},
+    end, start,
+};
 use crate::{
     Until, Work, WorkflowBlock, WorkflowError, Workflows,
     batch::{BatchError, NewBatch, Plan, Progress, State, Verb},
@@ -318,4 +322,17 @@ async fn running_batches_are_limited_and_listed_in_pages() {
     assert!(has_more);
     assert_eq!(shop.cancel_batch(&ids[0]).await.unwrap().state(), State::Cancelled);
     begin(&shop, plan()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_data_of_a_waiting_batch_is_encrypted_also_by_an_app_without_the_key() {
+    let setup = Setup::new();
+    let shop = setup.shop_with(keys(Some('a'), None)).await;
+    let theirs = setup.app_with("blog", keys(None, None)).await.for_app(Some("shop")).unwrap();
+    start_many(&shop, "event", 1).await;
+    let plan = Plan { data: Some(SECRET.to_owned()), ..raising(&theirs, "event") };
+    begin(&theirs, plan).await.unwrap();
+    assert!(!setup.shows_secret().await);
+    shop.run_batches();
+    assert_eq!(end(&shop, "event-0").await.1.unwrap(), "424242424242001");
 }

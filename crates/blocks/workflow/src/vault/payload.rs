@@ -6,6 +6,7 @@
 use super::sealing::Sealed;
 use crate::{
     ANNOUNCEMENTS,
+    batch::BATCH_DATA,
     search::Terms,
     tables::{HISTORY, INBOX, INSTANCES, Instance, Message, STARTS},
 };
@@ -34,6 +35,7 @@ pub(super) const ENCRYPTED_TABLES: &[(u16, Form)] = &[
     (HISTORY.number(), Form::Whole),
     (INBOX.number(), Form::Message),
     (ANNOUNCEMENTS.number(), Form::Whole),
+    (BATCH_DATA.number(), Form::Whole),
 ];
 
 impl Form {
