@@ -27,9 +27,9 @@ pub enum RetryError {
     /// The parent no longer waits for the instance.
     #[error("its parent {0:?} has gone on without it: add --alone to retry it all the same")]
     ParentMovedOn(String),
-    /// It is not known how far this step has come.
+    /// It is not known how far these steps have come.
     #[error(
-        "what {0} has done is no longer stored: choose it with --from to run it anew, or add --result"
+        "the progress of {0} is no longer stored: choose such a step with --from to start them anew, and add --result if it is done"
     )]
     OutcomeUnknown(String),
     /// This step would be replaced or discarded, but has not ended.

@@ -156,6 +156,21 @@ impl Past {
         outcome_of(&self.events[step.outcome?])?.1
     }
 
+    /// What the step `number` is called in messages.
+    pub(super) fn describe(&self, number: i32) -> String {
+        describe(&self.events[self.steps.by_number[&number].position])
+    }
+
+    /// The same for the action `event`, with how it has ended.
+    pub(super) fn describe_with_outcome(&self, event: &HistoryEvent) -> String {
+        let outcome = match self.steps.by_number.get(&event.event_id) {
+            Some(step) if step.has_failed => ", which had failed",
+            Some(step) if step.outcome.is_some() => ", which was done",
+            _ => "",
+        };
+        format!("{}{outcome}", describe(event))
+    }
+
     /// The step of `plan` that gets a result which is given by hand.
     pub(super) fn recipient(&self, plan: &Plan) -> Result<i32, RetryError> {
         let only = plan.again.first().copied().filter(|_| plan.again.len() == 1);

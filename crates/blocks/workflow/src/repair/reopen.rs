@@ -4,7 +4,7 @@ use super::{
     Repair, Retry, RetryError,
     note::{Note, error_text},
     plan::{Past, Plan},
-    steps::{Kind, Step, describe, is_action, is_turn_start, outcome_of},
+    steps::{Kind, Step, is_action, is_turn_start, outcome_of},
 };
 use crate::{
     family,
@@ -98,7 +98,7 @@ impl Stored {
             let is_again = plan.again.contains(&number);
             let is_running = step.outcome.is_none() && self.is_running(number, step).await?;
             if is_running && (step.position >= plan.cut || is_again) {
-                return Err(RetryError::StillRunning(describe(&self.past.events[step.position])));
+                return Err(RetryError::StillRunning(self.past.describe(number)));
             }
             if step.position >= plan.cut {
                 edit.discard(step);
@@ -114,6 +114,17 @@ impl Stored {
                     edit.run_again(number, step).await?;
                 }
             }
+        }
+        // By choosing one of those steps, an operator accepts that all of them start anew.
+        let is_accepted = plan.chosen.is_some_and(|chosen| {
+            edit.unknown.contains(&chosen) || self.past.steps.by_number[&chosen].outcome.is_none()
+        });
+        if !edit.unknown.is_empty() && !is_accepted {
+            let steps = edit.unknown.iter().map(|number| self.past.describe(*number));
+            return Err(RetryError::OutcomeUnknown(format!(
+                "{:.1000}",
+                Vec::from_iter(steps).join(", ")
+            )));
         }
         Ok(edit.finish(retry, recipient))
     }
@@ -161,6 +172,8 @@ struct Edit<'a> {
     notes: Vec<HistoryEvent>,
     writes: Vec<Write>,
     children: Vec<Keys>,
+    /// The steps that start anew because it is not known how far they had come.
+    unknown: Vec<i32>,
     /// By position, how far the resumptions after a restore have moved the timers that were set before.
     moves: BTreeMap<usize, i64>,
 }
@@ -188,6 +201,7 @@ impl<'a> Edit<'a> {
             notes: Vec::new(),
             writes: Vec::new(),
             children: Vec::new(),
+            unknown: Vec::new(),
         }
     }
 
@@ -257,12 +271,9 @@ impl<'a> Edit<'a> {
     /// Has an activity or a child workflow produce its outcome again.
     async fn run_again(&mut self, number: i32, step: &Step) -> Result<(), RetryError> {
         let has_succeeded = step.outcome.is_some() && !step.has_failed;
-        let unknown = RetryError::OutcomeUnknown(describe(&self.turn.events[step.position]));
         if step.kind == Kind::Activity {
             // A release before 0.5 has dropped the results that came after the failure.
-            if step.outcome.is_none() && self.plan.chosen.is_none() {
-                return Err(unknown);
-            }
+            self.unknown.extend(step.outcome.is_none().then_some(number));
             self.restart_activity(number, step, has_succeeded);
             return Ok(());
         }
@@ -273,8 +284,10 @@ impl<'a> Edit<'a> {
                 self.give_result(number, step, child.output);
             }
             Some((keys, child)) if child.has_failed() => self.children.push(keys),
-            _ if self.plan.chosen.is_some() => self.restart_child(number, step),
-            _ => return Err(unknown),
+            _ => {
+                self.unknown.extend((!has_succeeded).then_some(number));
+                self.restart_child(number, step);
+            }
         }
         Ok(())
     }
@@ -337,7 +350,10 @@ impl<'a> Edit<'a> {
         let Some(EventType::TimerCreated(timer)) = &mut event.event_type else { return };
         let Some(asked_us) = due(timer.fire_at.as_ref()) else { return };
         let moves = self.moves.range(step.position..);
-        let due_us = moves.fold(asked_us, |due_us, (_, by_us)| moved(due_us, *by_us));
+        let shown_us = moves.fold(asked_us, |due_us, (_, by_us)| moved(due_us, *by_us));
+        // A wait in the queue of a flow moves a timer only in the record.
+        let pending = record.timers.iter().find(|timer| timer.number == number.cast_unsigned());
+        let due_us = pending.map_or(shown_us, |timer| timer.due_us);
         let new_us = if is_chosen {
             self.now_us.saturating_add(asked_us.saturating_sub(set_us))
         } else if due_us <= stopped_us {
@@ -346,7 +362,7 @@ impl<'a> Edit<'a> {
             due_us.saturating_add(self.now_us.saturating_sub(stopped_us))
         };
         // What an instance waits for is read from its history.
-        timer.fire_at = Some(timestamp(asked_us.saturating_add(new_us).saturating_sub(due_us)));
+        timer.fire_at = Some(timestamp(asked_us.saturating_add(new_us).saturating_sub(shown_us)));
         self.turn
             .record
             .timers
@@ -414,7 +430,9 @@ impl<'a> Edit<'a> {
                 _ => is_awaited,
             };
             if is_action(event) {
-                self.notes.push(Note::Discarded { step: describe(event) }.at(time_of(event)));
+                self.notes.push(
+                    Note::Discarded { step: past.describe_with_outcome(event) }.at(time_of(event)),
+                );
             }
             if is_delivered {
                 let waiting = position.checked_sub(past.stored).map(|at| inbox[at].1.clone());
@@ -469,10 +487,14 @@ impl<'a> Edit<'a> {
         let gaps = self.edit_history();
         let mut messages = self.sort_rest();
         self.revive(retry, gaps);
-        let start = |number: &i32| &past.events[past.steps.by_number[number].position];
-        let steps: Vec<String> = self.plan.again.iter().map(start).map(describe).collect();
+        let again = self
+            .plan
+            .again
+            .iter()
+            .chain(self.unknown.iter().filter(|it| !self.plan.again.contains(it)));
+        let steps: Vec<String> = again.map(|number| past.describe(*number)).collect();
         let what = match (recipient, &steps[..]) {
-            (Some(number), _) => format!("{} gets its result by hand", describe(start(&number))),
+            (Some(number), _) => format!("{} gets its result by hand", past.describe(number)),
             (None, []) => "its code runs again".to_owned(),
             (None, _) => format!("{:.1000}", steps.join(", ")),
         };

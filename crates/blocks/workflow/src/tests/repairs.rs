@@ -2,8 +2,8 @@
 
 use super::{Setup, repairable::Code, start};
 use crate::{
-    Instance, Obstacle, Retention, Retried, Retry, RetryError, Until, WorkflowError, Workflows,
-    api::status,
+    Instance, Limit, Limits, Obstacle, Retention, Retried, Retry, RetryError, Until, WorkflowError,
+    Workflows, api::status,
 };
 use outrigger_resources::{WorkflowAccessPolicy, saga::Options};
 use std::{sync::Arc, time::Duration};
@@ -132,6 +132,18 @@ async fn a_branch_that_outlives_the_failure_is_not_repeated() {
             assert_eq!(shop.code.names(), "bad bad bad c slow", "{slow} {wait}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn branches_that_were_queued_at_the_failure_run_once() {
+    let shop = Shop::new();
+    let activities = Limit { per_process: Some(1), ..Limit::default() };
+    shop.workflows.set_limits(Limits { activities, ..Limits::default() });
+    shop.start("bad&slow&b&c").await;
+    shop.code.fix();
+    shop.retry("a").await.unwrap();
+    assert_eq!(shop.output().await, "b&bad&c&slow");
+    assert_eq!(shop.code.names(), "b bad bad c slow");
 }
 
 #[tokio::test(start_paused = true)]
@@ -306,7 +318,9 @@ async fn nothing_is_retried_unless_the_whole_family_can_be() {
     assert!(matches!(denied, Err(RetryError::Workflow(WorkflowError::Denied(_)))), "{denied:?}");
     pay.set_access_policies(&[]).await;
     pay.purge("a:0001", false, false).await.unwrap();
-    assert_eq!(shop.retry("a").await, Err(RetryError::OutcomeUnknown("step 1 (child)".to_owned())));
+    let unknown = Err(RetryError::OutcomeUnknown("step 1 (child)".to_owned()));
+    assert_eq!(shop.retry("a").await, unknown);
+    assert_eq!(shop.retry_from(0).await, unknown);
     assert_eq!(shop.status("a:0000").await, "FAILED");
     shop.retry_from(1).await.unwrap();
     assert_eq!(shop.output().await, "a bad2&bad1");

@@ -67,10 +67,7 @@ pub(super) fn operator(context: &Context) -> Option<String> {
 fn summary(retried: &RetriedWorkflow, has_result: bool) -> String {
     let mut text = match &retried.steps[..] {
         _ if has_result => format!("{} goes on with that result", retried.id),
-        [] => format!(
-            "{} goes on, but only its code runs again; to repeat a step, add --from",
-            retried.id
-        ),
+        [] => format!("{} goes on: its code runs again, and no step is repeated", retried.id),
         steps => format!("{} goes on from {}", retried.id, listed(steps)),
     };
     if !retried.relatives.is_empty() {
