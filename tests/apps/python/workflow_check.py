@@ -44,7 +44,7 @@ def steps(ctx, request, change):
     if change == 'optional-input':
         request.get('currency', 'EUR')
     if change == 'logging':
-        logging.warning('ordering')
+        logging.getLogger('shop').warning('ordering')
     if change == 'custom-status':
         ctx.set_custom_status('ordering')
     if change == 'step-added' or change == 'patch' and ctx.is_patched('validation'):
