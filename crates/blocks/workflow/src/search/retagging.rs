@@ -73,7 +73,8 @@ impl Workflows {
         progress.is_done = !has_more && hub.now_us() >= progress.until_us;
 
         let mut changed = Vec::new();
-        for (id, mut instance) in batch {
+        // A change of a document is no reason to download the whole archive.
+        for (id, mut instance) in batch.into_iter().filter(|(_, it)| it.archived.is_none()) {
             let keys = Keys::new(&hub.app, &id);
             let input =
                 read::input(&*hub.space.snapshot(Level::Linearizable).await?, &keys).await?;
