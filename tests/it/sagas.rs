@@ -88,6 +88,30 @@ fn has_problem(node: &Node, kind: &str) -> Option<()> {
 }
 
 #[test]
+fn sagas_are_found_by_their_tags_their_signal_and_the_step_that_has_failed() -> Result<()> {
+    let app = services()?;
+    let node = shop(&app, &format!("{PAID}  tags: {{item: '${{input.item}}'}}\n")).ready()?;
+    let count = |query: &str| {
+        let counted = node.get(&format!("/v1.0-alpha1/workflows/count?{query}")).ok()?;
+        counted.json()["count"].as_u64()
+    };
+    let cases = [("a", "fail"), ("b", "fail"), ("c", "refuse")];
+    for (id, _) in cases {
+        start(&node, id, "undo")?;
+    }
+    eventually("the waits", || (count("waitingFor=approval")? == 3).then_some(()));
+    for (id, how) in cases {
+        approve(&node, id, how)?;
+        becomes(&node, id, "FAILED");
+    }
+    assert_eq!(count("tag.item=b&failedStep=charge&error=Compensated"), Some(1));
+    let groups = node.get("/v1.0-alpha1/workflows/failures")?.json()["groups"].take();
+    assert_eq!([&groups[0]["count"], &groups[1]["count"]], [2, 1], "{groups}");
+    assert_eq!(groups[1]["sampleID"], "c");
+    Ok(())
+}
+
+#[test]
 fn a_saga_completes_or_is_compensated_and_holds_its_locks_until_then() -> Result<()> {
     let app = services()?;
     let node = shop(&app, PAID).ready()?;
