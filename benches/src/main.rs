@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 53] = [
+const MEASURES: [(&str, Measure); 54] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("namespaces", measure::namespaces::run),
@@ -95,6 +95,7 @@ const MEASURES: [(&str, Measure); 53] = [
     ("connectors", measure::connectors::run),
     ("workflows", measure::workflows::run),
     ("instances", measure::instances::run),
+    ("search", measure::search::run),
     ("backlog", measure::backlog::run),
     ("large-backlog", measure::backlog::large),
     ("tenants", measure::tenants::run),
@@ -104,7 +105,7 @@ const MEASURES: [(&str, Measure); 53] = [
 ];
 
 /// These take so long that they run only when they are named.
-const LONG: [&str; 2] = ["large-backup", "soak"];
+const LONG: [&str; 3] = ["large-backup", "search", "soak"];
 
 /// The benchmarks that the name `resilience` selects.
 const RESILIENCE: [&str; 6] = ["metastable", "overload", "chain", "replicas", "neighbour", "herd"];
@@ -118,6 +119,7 @@ fn main() -> Result<()> {
         Some("call") => measure::invoke::alone(&arguments[1..]),
         Some("emit") => measure::events::alone(&arguments[1..]),
         Some("builds") => measure::builds::alone(&arguments[1..]),
+        Some("flows") => measure::builds::workflows(&arguments[1..]),
         Some("load") => measure::commits::alone(&arguments[1..]),
         Some("pool") => measure::connectors::alone(&arguments[1..]),
         Some("flow" | "saga") => measure::workflows::alone(&arguments),

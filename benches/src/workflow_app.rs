@@ -2,7 +2,7 @@
 
 use crate::{
     load::Sample,
-    process::{Folder, Server, outrigger_grpc},
+    process::{Folder, Server, binary, outrigger_on, port},
     store::{nanoseconds, runtime},
 };
 use anyhow::{Context, Result};
@@ -13,6 +13,7 @@ use dapr_durabletask::{
 };
 use futures_util::future::try_join_all;
 use std::{
+    path::Path,
     sync::mpsc::{self, Receiver, Sender},
     time::{Duration, Instant, UNIX_EPOCH},
 };
@@ -30,8 +31,13 @@ pub(crate) struct WorkflowApp {
 
 impl WorkflowApp {
     pub(crate) fn start() -> Result<Self> {
+        Self::start_from(&binary()?)
+    }
+
+    pub(crate) fn start_from(binary: &Path) -> Result<Self> {
         let (runtime, home) = (runtime()?, Folder::new()?);
-        let (server, grpc) = outrigger_grpc(&home, &["--app-id", "flows"])?;
+        let grpc = port()?;
+        let (server, _) = outrigger_on(grpc, binary, home.path(), &["--app-id", "flows"])?;
         let address = format!("http://127.0.0.1:{grpc}");
         let (fired, lateness) = mpsc::channel();
         let mut worker = TaskHubGrpcWorker::new(&address);

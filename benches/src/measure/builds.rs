@@ -2,9 +2,15 @@
 
 use crate::{
     measure::{events, http, invoke},
-    process::{Folder, binary, outrigger_on, port},
+    process::{Folder, binary, outrigger_on, part, port},
+    report::{median, rate, time},
+    workflow_app::WorkflowApp,
 };
-use anyhow::Result;
+use anyhow::{Result, bail};
+use std::time::Duration;
+
+const WORKFLOW_ROUNDS: u64 = 15;
+const WORKFLOW_ROUND: Duration = Duration::from_secs(2);
 
 /// `builds [BINARY..]`
 pub(crate) fn alone(binaries: &[String]) -> Result<()> {
@@ -27,4 +33,27 @@ pub(crate) fn alone(binaries: &[String]) -> Result<()> {
         println!("{grpc} is {binary}");
     }
     events::alone(&after(&["consume"], &ports))
+}
+
+/// `flows BINARY BINARY`: the workflows of the benchmark `workflows`, 64 at a time, in turns between two builds.
+pub(crate) fn workflows(binaries: &[String]) -> Result<()> {
+    let [first, second] = binaries else { bail!("usage: flows BINARY BINARY") };
+    let apps =
+        [WorkflowApp::start_from(first.as_ref())?, WorkflowApp::start_from(second.as_ref())?];
+    let mut rates = [Vec::new(), Vec::new()];
+    let mut counts = [0; 2];
+    for _ in 0..part(WORKFLOW_ROUNDS).max(1) {
+        for (at, app) in apps.iter().enumerate() {
+            let sample = app.load(64, WORKFLOW_ROUND)?;
+            rates[at].push(sample.rate());
+            counts[at] += sample.count();
+        }
+    }
+    for (at, binary) in binaries.iter().enumerate() {
+        let cpu = time(apps[at].server.cpu()? * 1e9 / counts[at] as f64);
+        println!("{binary}: {}, processor {cpu} each", rate(median(rates[at].clone())));
+    }
+    let ratios = rates[1].iter().zip(&rates[0]).map(|(second, first)| second / first);
+    println!("the second by the first: {:.3}", median(ratios.collect()));
+    Ok(())
 }

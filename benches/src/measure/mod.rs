@@ -35,6 +35,7 @@ pub(crate) mod reads;
 pub(crate) mod recording;
 pub(crate) mod redrive;
 pub(crate) mod replicas;
+pub(crate) mod search;
 pub(crate) mod share;
 pub(crate) mod size;
 pub(crate) mod slow_readers;
