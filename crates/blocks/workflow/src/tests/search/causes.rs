@@ -10,10 +10,7 @@ use outrigger_proto::workflows::{self as pb, TaskFailureDetails, history_event::
 const WRAPPERS: [(&str, &str); 3] = [
     ("TaskFailedError", "order-7: Activity task #1 failed: "),
     ("*errors.errorString", "task failed with an error: "),
-    (
-        "io.dapr.durabletask.TaskFailedException",
-        "Task 'charge' (#1) failed with an unhandled exception: ",
-    ),
+    ("sdk.TaskFailedException", "Task 'charge' (#1) failed with an unhandled exception: "),
 ];
 
 /// An instance with this `input`, whose `step` has failed. It has then compensated, and failed with `own`.
