@@ -57,7 +57,8 @@ fn every_route_is_tried_with_every_role_and_from_other_sites() {
             });
             assert_eq!(refusal, expected, "{request:?} as {role:?}");
         }
-        let only_reads = request.0 == "GET" || route.path == "state/{store}/query";
+        let only_reads = request.0 == "GET"
+            || ["state/{store}/query", "workflow-batches/{verb}/count"].contains(&route.path);
         assert!(
             only_reads || route.role.is_none_or(|role| role == Role::Write),
             "{request:?} changes something"
