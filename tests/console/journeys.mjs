@@ -7,6 +7,7 @@ import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { ACCOUNT, MARKUP, openShop, plantTrouble, until } from "./shop.mjs";
+import { workflowJourneys } from "./workflows.mjs";
 
 const CRATE = `${import.meta.dirname}/../../crates/blocks/console`;
 const require = createRequire(`${CRATE}/web/`);
@@ -17,6 +18,8 @@ const browser = await require("playwright-core").chromium.launch({ executablePat
 const shop = await openShop(OUTRIGGER_BIN);
 const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
 const complaints = [];
+/** The browser logs each refused request. These patterns match the refusals that a journey has provoked. */
+const tolerated = [];
 let origin;
 
 const see = (text) => page.locator("main").getByText(text).first().waitFor();
@@ -28,6 +31,8 @@ async function act(name, outcome, fill) {
   await page.locator("main").getByRole("button", { name, exact: true }).first().click();
   await fill?.(page.getByRole("dialog"));
   await page.getByRole("dialog").getByRole("button", { name, exact: true }).click();
+  // The outcome of the previous action may have the same words.
+  await page.getByRole("dialog").waitFor({ state: "detached" });
   await page.getByRole("status").getByText(outcome).waitFor();
 }
 
@@ -267,6 +272,7 @@ const journeys = {
     await press(page.getByRole("dialog").getByRole("button", { name: "Release" }));
     await see("This app holds no lock");
   },
+  ...workflowJourneys({ page, shop, see, follow, open, act, inspect, tolerated }),
   async "the screens fit a phone, in the dark"() {
     await page.setViewportSize({ width: 390, height: 800 });
     await page.getByRole("button", { name: "Theme" }).press("Enter");
@@ -274,6 +280,9 @@ const journeys = {
       await open(screen);
       await inspect(`phone-${screen.toLowerCase()}`);
     }
+    await page.goto(`${origin}/#/workflows?app=billing&error=KeyError`);
+    await see("KeyError in mail");
+    await inspect("phone-workflows");
   },
   async "lesser roles get no actions, and the least no payloads"() {
     for (const role of ["read", "metrics"]) {
@@ -304,7 +313,7 @@ try {
     await journey();
     console.log(`    ok: ${name}`);
   }
-  assert.deepEqual(complaints, []);
+  assert.deepEqual(complaints.filter((it) => !tolerated.some((pattern) => pattern.test(it))), []);
 } catch (error) {
   console.error(shop.log.slice(-1_500), complaints, await page.locator("body").innerText());
   throw error;

@@ -50,7 +50,8 @@ export async function openShop(binary) {
   writeFileSync(`${folder}/run.yaml`, JSON.stringify({ version: 1, apps }));
   const options = { cwd: folder, env: { ...process.env, OUTRIGGER_DATA_DIR: `${folder}/data`, OUTRIGGER_RUN_DIR: `${folder}/run` } };
   const runtime = spawn(binary, ["run", "-f", "run.yaml", `--console-port=${ports[0]}`], options);
-  const ended = once(runtime, "exit");
+  /** Each process, with the promise of its end. */
+  const processes = [[runtime, once(runtime, "exit")]];
   const shop = {
     log: "",
     command: async (...words) => (await promisify(execFile)(binary, words, { ...options, timeout: 30_000 })).stdout,
@@ -64,11 +65,36 @@ export async function openShop(binary) {
       const body = `{"order":${order},"account":${ACCOUNT},"street":"${order % 10 ? "Main Street" : ""}","note":"${MARKUP}"}`;
       return fetch(`http://127.0.0.1:${apps[0].appPort}/buy`, { method: "POST", body, signal: AbortSignal.timeout(30_000) });
     },
+    /** Starts the app billing in a process of its own, which shares the store. */
+    async openBilling() {
+      const [app, http, grpc, metrics, consolePort] = await freePorts(5);
+      const flags = [`--app-port=${app}`, `--http-port=${http}`, `--grpc-port=${grpc}`, `--metrics-port=${metrics}`, `--console-port=${consolePort}`];
+      const program = ["python3", `${import.meta.dirname}/shop.py`];
+      const child = spawn(binary, ["run", "--app-id=billing", `--resources-path=${import.meta.dirname}/billing.yaml`, ...flags, "--", ...program], options);
+      processes.unshift([child, once(child, "exit")]);
+      let log = "";
+      for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (log += text));
+      await until("billing", () => log.includes("ready in") || child.exitCode !== null);
+      if (child.exitCode !== null) throw new Error(log);
+      const request = async (path, init) => {
+        const response = await fetch(`http://127.0.0.1:${http}/${path}`, { ...init, signal: AbortSignal.timeout(30_000) });
+        if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
+        return response;
+      };
+      return {
+        log: () => log,
+        get: (path) => request(path).then((response) => response.json()),
+        post: (path, body) => request(path, { method: "POST", body: JSON.stringify(body), headers: { "content-type": "application/json" } }),
+        mendMail: () => writeFileSync(`${folder}/mail-works`, ""),
+      };
+    },
     async close() {
-      runtime.kill("SIGTERM");
-      const timer = setTimeout(() => runtime.kill("SIGKILL"), 20_000);
-      await ended;
-      clearTimeout(timer);
+      for (const [child, ended] of processes) {
+        child.kill("SIGTERM");
+        const timer = setTimeout(() => child.kill("SIGKILL"), 20_000);
+        await ended;
+        clearTimeout(timer);
+      }
       rmSync(folder, { recursive: true, force: true });
     },
   };

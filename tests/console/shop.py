@@ -31,6 +31,8 @@ class App(BaseHTTPRequestHandler):
             time.sleep(0.25)
         if self.path == "/charge" and body["order"] % 6 == 5:
             return 503, {}
+        if self.path.startswith("/job/remind"):
+            print("called the job", flush=True)
         if self.path == "/ship":
             order = body["data"]
             if order["street"] == "":
@@ -89,7 +91,41 @@ def start_workflows():
     runtime.start()
 
 
+def start_billing():
+    import dapr.ext.workflow as wf
+
+    runtime = wf.WorkflowRuntime()
+
+    @runtime.activity
+    def book(_, bill):
+        return bill
+
+    @runtime.activity
+    def mail(_, bill):
+        address = bill["email"]
+        if not os.path.exists("mail-works"):
+            raise ConnectionError("the mail server says <img src=x onerror=alert(1)>")
+        return address
+
+    @runtime.workflow
+    def invoice(ctx, bill):
+        yield ctx.call_activity(book, input=bill)
+        return (yield ctx.call_activity(mail, input=bill))
+
+    @runtime.workflow
+    def dunning(ctx, bill):
+        yield ctx.call_activity(mail, input=bill)
+
+    @runtime.workflow
+    def audit(ctx, _):
+        return (yield ctx.wait_for_external_event("signed"))
+
+    runtime.start()
+
+
 if os.environ["APP_ID"] == "orders":
     start_workflows()
+if os.environ["APP_ID"] == "billing":
+    start_billing()
 ThreadingHTTPServer.request_queue_size = 64
 ThreadingHTTPServer(("127.0.0.1", int(os.environ["APP_PORT"])), App).serve_forever()

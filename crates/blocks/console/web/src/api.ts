@@ -34,7 +34,9 @@ export function setToken(value: string | null) {
 /** A query string without its empty parameters. */
 export function search(query: Query = {}): string {
   const given = Object.entries(query).filter(([, value]) => value != null && value !== "" && value !== false);
-  const text = given.map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`).join("&");
+  const text = given
+    .map(([name, value]) => `${encodeURIComponent(name)}=${encodeURIComponent(String(value))}`)
+    .join("&");
   return text && `?${text}`;
 }
 
@@ -79,12 +81,19 @@ async function request(method: string, path: string, body?: string): Promise<str
 /** Reads an answer that holds users' JSON. */
 export const getExactly = async <T>(path: string) => parseExactly(await request("GET", path)) as T;
 
+/** Posts a request that changes nothing. */
+export const inquire = async <T>(path: string, body: unknown) =>
+  JSON.parse(await request("POST", path, JSON.stringify(body))) as T;
+
+/** Has every view read its data again. */
+export const refresh = () => dispatchEvent(new Event("refresh"));
+
 /** Does an action, and then has every view read its data again. */
 export async function post<T>(path: string, body?: unknown, method = "POST"): Promise<T> {
   try {
     return JSON.parse((await request(method, path, JSON.stringify(body))) || "{}");
   } finally {
-    dispatchEvent(new Event("refresh"));
+    refresh();
   }
 }
 

@@ -12,12 +12,14 @@ import { Data } from "./screens/data";
 import { Events, Topic } from "./screens/events";
 import { ServiceMap } from "./screens/map";
 import { Overview } from "./screens/overview";
+import { JobScreen, ScheduleScreen } from "./screens/schedules";
 import { Slos } from "./screens/slos";
 import { Stream, Streams } from "./screens/streams";
 import { System } from "./screens/system";
 import { Trace, Traces } from "./screens/traces";
-import { Workflow } from "./screens/workflow";
 import { Workflows } from "./screens/workflows";
+import { BatchScreen } from "./screens/workflows/batches";
+import { Workflow } from "./screens/workflows/instance";
 
 /** `under` is the entry of the navigation that a screen without a label belongs to. */
 type Screen = { view: FunctionComponent<{ at: Parameters }>; label?: string; under?: string; hasPayloads?: boolean };
@@ -33,6 +35,9 @@ const SCREENS = new Map<string, Screen>([
   ["stream", { view: Stream, under: "streams", hasPayloads: true }],
   ["workflows", { view: Workflows, label: "Workflows", hasPayloads: true }],
   ["workflow", { view: Workflow, under: "workflows", hasPayloads: true }],
+  ["batch", { view: BatchScreen, under: "workflows", hasPayloads: true }],
+  ["schedule", { view: ScheduleScreen, under: "workflows", hasPayloads: true }],
+  ["job", { view: JobScreen, under: "", hasPayloads: true }],
   ["actors", { view: Actors, label: "Actors", hasPayloads: true }],
   ["actor", { view: Actor, under: "actors", hasPayloads: true }],
   ["slos", { view: Slos, label: "SLOs" }],

@@ -9,7 +9,7 @@ import { ago, count, duration, errors, NONE, rate, utc } from "./words";
 
 export type Tone = "good" | "warn" | "bad" | "busy" | "plain";
 /** A heading, how a row fills the cell, and the class of both. */
-export type Column<T> = [string, (row: T) => Children, string?];
+export type Column<T> = [Children, (row: T) => Children, string?];
 const ROWS_AT_ONCE = 100;
 /** A longer table gets a filter, if it says what to filter by. */
 const ROWS_AT_A_GLANCE = 15;
@@ -106,6 +106,11 @@ export const Time = ({ at }: { at?: string | null }) =>
 export const AppLink = ({ app }: { app: string }) => <a href={link("app", { app })}>{app}</a>;
 export const Missing = ({ missing }: { missing: string[] }) =>
   missing.length ? <Notice tone="warn">This lacks the spans of {missing.join("; ")}</Notice> : null;
+
+/** How much of some work is done. */
+export const Progress = (props: { label: string; done: number; total: number }) => (
+  <progress aria-label={props.label} value={props.done} max={Math.max(props.total, props.done, 1)} />
+);
 
 export function Payload({ text }: { text: string }) {
   const isLong = text.length > SHOWN_CHARACTERS_MAX;

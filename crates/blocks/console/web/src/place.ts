@@ -24,5 +24,7 @@ export const go = (to: string) => location.assign(to);
 
 export const SessionContext = createContext<Session>({ name: "", role: "metrics", version: "", traceUrl: null });
 export const useSession = () => useContext(SessionContext);
+/** The operator, as histories and batches name them. The audit trail has the same name. */
+export const useOperator = () => `user ${useSession().name}`;
 /** Whether the token has at least this role. */
 export const useRole = (role: Role) => ROLES.indexOf(useSession().role) >= ROLES.indexOf(role);

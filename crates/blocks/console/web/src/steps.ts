@@ -14,7 +14,9 @@ export type HistoryEvent = {
 export type Step = {
   kind: string;
   name: string;
+  /** The numbers of its first and its last attempt. */
   number?: number;
+  lastNumber?: number;
   appId?: string | null;
   input?: string | null;
   output?: string | null;
@@ -30,6 +32,8 @@ const BEGINNINGS: Record<string, string> = {
   "event awaited": "wait for",
 };
 const ENDINGS = ["activity done", "activity failed", "workflow done", "workflow failed", "timer fired"];
+/** How the note of a retry lists a step: `step 2 (mail), step 3 (bill)`. */
+const RETRIED_STEP = /(?:^|\), )step (\d+) \(/g;
 export const STEP_TONES: Record<string, Tone> = { done: "good", failed: "bad", open: "busy" };
 
 function finish(step: Step, event: HistoryEvent, state: string) {
@@ -40,7 +44,7 @@ function finish(step: Step, event: HistoryEvent, state: string) {
   });
 }
 
-/** A history does not mark retries. One is a step that begins with the name and input of a failed one, after a timer. */
+/** A history does not mark the retries of a policy. One is a step that begins with the name and input of a failed one, after a timer. */
 export function fold(events: HistoryEvent[], end: number, hasEnded: boolean): Step[] {
   const steps: Step[] = [];
   const open = new Map<number, Step>();
@@ -51,6 +55,11 @@ export function fold(events: HistoryEvent[], end: number, hasEnded: boolean): St
   const keyOf = (it: Pick<Step, "kind" | "name" | "input">) =>
     `${it.kind} ${it.name} ${it.kind === "activity" ? it.input : ""}`;
   const push = (to: Map<string, Step[]>, key: string, step: Step) => to.get(key)?.push(step) ?? to.set(key, [step]);
+  const attempt = (step: Step, start: number) => {
+    step.state = "open";
+    step.bars.push({ start, end: Math.max(start, end), tone: "busy" });
+  };
+  let retriedAt: number | undefined;
   for (const event of events) {
     const [start, name, number, kind] = [
       Date.parse(event.at),
@@ -68,11 +77,13 @@ export function fold(events: HistoryEvent[], end: number, hasEnded: boolean): St
       const step = (hasWaited && earlier?.shift()) || fresh;
       if (step === fresh) steps.push(step);
       else backoffs.add(firedTimers.pop() ?? fresh);
-      step.state = "open";
-      step.bars.push({ start, end: Math.max(start, end), tone: "busy" });
+      attempt(step, start);
+      step.lastNumber = number;
       open.set(number, step);
       if (kind === "wait for") push(awaited, name.toLowerCase(), step);
     } else if (begun) {
+      // The note of a retry has room for only so many steps. The others show by their new outcome.
+      if (begun.state === "failed" && retriedAt !== undefined) attempt(begun, retriedAt);
       if (begun.state !== "open") continue;
       finish(
         begun,
@@ -84,6 +95,14 @@ export function fold(events: HistoryEvent[], end: number, hasEnded: boolean): St
     } else if (waiting) {
       finish(waiting, event, "done");
     } else {
+      if (event.event === "retried") {
+        retriedAt = start;
+        // An operator's retry runs steps again under their old numbers.
+        for (const [, again] of event.data?.matchAll(RETRIED_STEP) ?? []) {
+          const step = open.get(Number(again));
+          if (step && step.state !== "open") attempt(step, start);
+        }
+      }
       steps.push({
         kind: event.event,
         name,

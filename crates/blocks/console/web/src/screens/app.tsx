@@ -3,12 +3,13 @@ import { Action } from "../action";
 import { insight, post, route, usePoll } from "../api";
 import { Charts } from "../charts";
 import { appOf, type EdgeList, type ProblemList } from "../messages";
-import { Badge, Card, Choice, Empty, Loaded, Page, Pages, Table, Time, useRegistry } from "../parts";
+import { Badge, Card, Choice, type Column, Empty, Loaded, Page, Pages, Table, Time, useRegistry } from "../parts";
 import { link, type Parameters, since, useRole } from "../place";
 import { command, count, duration, NONE } from "../words";
 import { Operations } from "./edges";
 import { Problems } from "./problems";
 import { Rollouts } from "./rollouts";
+import { ScheduleActions } from "./schedules";
 import { Instances } from "./system";
 
 type Policy = {
@@ -83,15 +84,40 @@ function Breakers({ app, process, target }: { app: string; process: string; targ
 
 function Jobs({ app, after }: { app: string; after?: string }) {
   const list = usePoll<{ jobs: Job[]; next: string | null }>(route(app, ["jobs"], { after }));
+  const paused = usePoll<{ paused: string[] }>(route(app, ["job-schedules"])).data?.paused ?? [];
+  const mayWrite = useRole("write");
+  const actions: Column<Job> = [
+    "Actions",
+    (it) => (
+      <div class="tools">
+        <ScheduleActions
+          app={app}
+          kind="job"
+          name={it.name}
+          isPaused={paused.includes(it.name)}
+          runsOnce={!it.schedule}
+        />
+      </div>
+    ),
+    "number",
+  ];
   return (
     <Card title="Jobs" tools={<Pages after={after} next={list.data?.next ?? null} />}>
       <Loaded from={list}>
         {({ jobs }) => (
           <Table
             rows={jobs}
+            id={(it) => it.name}
             empty="This app has no jobs. Add one with: outrigger job add"
             columns={[
-              ["Job", (it) => <strong>{it.name}</strong>],
+              [
+                "Job",
+                (it) => (
+                  <a class="strong" href={link("job", { app, id: it.name })}>
+                    {it.name}
+                  </a>
+                ),
+              ],
               ["Schedule", (it) => it.schedule ?? "once"],
               [
                 "Next",
@@ -100,6 +126,8 @@ function Jobs({ app, after }: { app: string; after?: string }) {
                     <>
                       <Badge tone="good">running</Badge> began <Time at={it.runningSince} />
                     </>
+                  ) : paused.includes(it.name) ? (
+                    <Badge tone="warn">paused</Badge>
                   ) : (
                     <Time at={it.nextTime} />
                   ),
@@ -119,6 +147,7 @@ function Jobs({ app, after }: { app: string; after?: string }) {
                   ),
                 "text",
               ],
+              ...(mayWrite ? [actions] : []),
             ]}
           />
         )}

@@ -7,6 +7,7 @@ function causeOf({ app, kind, about }: Problem): string {
   const { slo, workflow, pubsub, topic, trace, job, target } = about;
   if (slo) return link("slos", { name: slo });
   if (workflow) return link("workflow", { app, id: workflow });
+  if (app && kind === "workflow-failures") return link("workflows", { app, view: "failures" });
   if (app && /^(workflow|activity|workers)-/.test(kind)) return link("workflows", { app });
   if (pubsub && topic) return link("topic", { app: about.runtime ?? app, pubsub, topic });
   if (app && about.actorType) return link("actor", { app, type: about.actorType });
