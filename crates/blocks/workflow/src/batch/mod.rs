@@ -136,9 +136,7 @@ impl Workflows {
                 // The caller responds as it did to the earlier request with that key.
                 return Ok(());
             }
-            if plan.verb() == Verb::Purge {
-                tx.making_room();
-            }
+            // A full store refuses this, even for a purge: no process could take the slot there, so the batch would only wait.
             tx.put(&PLANS, key, plan, None);
             if let Some(data) = data {
                 tx.put(&BATCH_DATA, key, data, None);

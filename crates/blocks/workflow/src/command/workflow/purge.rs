@@ -1,6 +1,6 @@
 //! `outrigger workflow purge`: deletes the instances that are named, those that match a filter, or all that have ended.
 //!
-//! The forms without a flag of a batch delete one instance after the other. They print each id, and work on a store that is on hold.
+//! The forms without a flag of a batch delete one instance after the other. They print each id, and work on a store that is full or on hold.
 
 use super::{
     COMPONENT, Search, done,
