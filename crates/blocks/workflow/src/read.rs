@@ -8,7 +8,6 @@ use crate::{
     runner::beginning,
     tables::{Batch, INSTANCES, Instance, Keys, Message},
     time::micros,
-    vault::Sealed,
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, KeyRange, Level, Record, Snapshot, Space, StoreFault};
@@ -102,7 +101,6 @@ impl Workflows {
             let status = found.as_ref().map(Instance::status);
             match found {
                 Some(mut instance) if until.is_met(&instance) => {
-                    Sealed::refuse(instance.sealed.as_deref())?;
                     instance.fetch_details(&*snapshot, &keys).await?;
                     let input = if with_input { input(&*snapshot, &keys).await? } else { None };
                     return Ok(Some(Found { instance, input }));

@@ -62,7 +62,8 @@ impl Stored {
     pub(super) async fn read(hub: &Hub, keys: Keys) -> Result<Option<Self>, StoreFault> {
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         let Some(value) = snapshot.get(&keys.record).await? else { return Ok(None) };
-        let record = INSTANCES.decode(value.bytes)?;
+        let mut record = INSTANCES.decode(value.bytes)?;
+        record.fetch_details(&*snapshot, &keys).await?;
         let history = history::encoded(&*snapshot, &keys).await?;
         let mut events = history.iter().map(decoded).collect::<Result<Vec<_>, _>>()?;
         let mut condition = Condition { revision: value.revision, seen: Stamp::default() };
@@ -280,7 +281,8 @@ impl<'a> Edit<'a> {
         match self.stored.child(step).await?.filter(|_| !has_succeeded) {
             // It has been retried alone.
             Some((_, child)) if !child.has_ended() => {}
-            Some((_, child)) if child.state() == OrchestrationStatus::Completed => {
+            Some((keys, mut child)) if child.state() == OrchestrationStatus::Completed => {
+                child.fetch_details(&*self.stored.snapshot, &keys).await?;
                 self.give_result(number, step, child.output);
             }
             Some((keys, child)) if child.has_failed() => self.children.push(keys),
@@ -539,6 +541,8 @@ pub(crate) fn history_writes(
     events: &[HistoryEvent],
 ) -> Vec<Write> {
     let mut writes = vec![Write::DeleteRange { range: keys.history() }];
+    writes.extend(keys.discard_write(record));
+    record.archived = None;
     record.summarize(events);
     record.events = 0;
     for turn in events.chunk_by(|_, next| !is_turn_start(next)) {

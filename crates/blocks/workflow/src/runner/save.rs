@@ -194,7 +194,6 @@ impl Runner {
         }
         let events = next_run.iter().map(|event| event.encode_to_vec().into()).collect();
         commit.writes.push(Write::DeleteRange { range: keys.history() });
-        commit.writes.extend(keys.discard_write(&loaded.record));
         commit.writes.push(put(keys.start(), &Batch { events }));
         loaded.events = Some(Events::beginning_with(next_run));
         Ok(())

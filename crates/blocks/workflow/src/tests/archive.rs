@@ -3,10 +3,12 @@
 use super::{
     Setup,
     encryption::{SECRET, configure, has_secret, keys, lack, problems, reencrypt},
-    end, start,
+    end,
+    repairable::Code,
+    start,
 };
 use crate::{
-    Rerun, Retention, Until, Workflows,
+    Rerun, Retention, Retry, Until, Workflows,
     tables::Keys,
     vault::{Archive, Lack, Storage},
 };
@@ -184,8 +186,10 @@ async fn a_crash_at_any_commit_keeps_the_history_and_leaves_one_object() {
             done = crashing.archive_now("a") => panic!("{commits}: {done:?}"),
             () = setup.pass(5) => {}
         }
+        // Until the object of the lost attempt may be deleted.
+        setup.pass(3_600).await;
         let next = setup.app_with("shop", archiving(&bucket)).await;
-        setup.pass(2 * 3_600).await;
+        setup.pass(ARCHIVED_WITHIN).await;
         assert!(is_archived(&next, "a").await, "{commits}");
         assert_eq!(next.history("a").await.unwrap(), history, "{commits}");
         assert_eq!(histories(&bucket).await, 1, "{commits}");
@@ -208,4 +212,29 @@ async fn the_keys_of_the_app_protect_what_was_archived_before_them() {
     assert_eq!(shop.history("a").await.unwrap(), history);
     let without_key = setup.app_with("shop", archiving(&bucket)).await;
     assert_eq!(lack(without_key.history("a").await), Some(Lack::Key));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_brings_back_the_history_with_a_late_event_and_the_output_of_a_child() {
+    let setup = Setup::new();
+    let bucket = bucket();
+    let code = Arc::<Code>::default();
+    let shop = setup.app_with("shop", with_archive(&bucket, keys(Some('a'), None))).await;
+    setup.repairable(&shop, &code);
+    // The child's output is the name of its step, and too large to stay in its record.
+    let step = "bad".repeat(100);
+    shop.start(start("a", "order", &format!("@{step} #go"))).await.unwrap();
+    setup.pass(ARCHIVED_WITHIN).await;
+    assert_eq!(histories(&bucket).await, 2);
+    shop.raise("a", "go", Some(SECRET.to_owned())).await.unwrap();
+
+    code.fix();
+    shop.retry("a:0000", Retry { is_alone: true, ..Retry::default() }).await.unwrap();
+    setup.pass(ARCHIVED_WITHIN).await;
+    assert!(is_archived(&shop, "a:0000").await);
+    shop.retry("a", Retry::default()).await.unwrap();
+    assert_eq!(end(&shop, "a").await.1.unwrap(), format!("{step} {SECRET}"));
+    setup.pass(5).await;
+    assert_eq!(histories(&bucket).await, 1);
+    assert!(!setup.shows_secret().await);
 }

@@ -10,7 +10,7 @@
 //! Each attempt has an object name of its own. So an attempt that fails at any point, or loses against a purge, a retry or a new
 //! instance with the id, leaves the history where it was, and its object is deleted.
 
-use super::{Vault, VaultError, component::Archive, sealing::with_first_byte};
+use super::{Sealed, Vault, VaultError, component::Archive, sealing::with_first_byte};
 use crate::{
     extension::owner_of,
     family, history,
@@ -50,11 +50,8 @@ const OBJECT_BYTES_MAX: usize = 256 << 20;
 pub struct Archived {
     #[prost(string, tag = "1")]
     object: String,
-    /// The end of the instance that was archived. After a retry it has none, or a later one.
-    #[prost(uint64, tag = "2")]
-    ended_us: u64,
     /// Whether the output and the stack trace have moved too.
-    #[prost(bool, tag = "3")]
+    #[prost(bool, tag = "2")]
     has_details: bool,
 }
 
@@ -83,18 +80,19 @@ pub(super) fn is_pointer(value: &[u8]) -> bool {
 }
 
 impl Instance {
-    /// Whether it has ended, and all of its history is in the archive.
+    /// Whether its history is in the archive. Events that have come for it since follow the pointer in the store.
     pub(crate) fn is_archived(&self) -> bool {
-        self.archived.as_ref().is_some_and(|archived| archived.ended_us == self.ended_us)
+        self.archived.is_some()
     }
 
-    /// Adds the output and the stack trace to a record that was read from `snapshot`, if they are in the archive.
+    /// Makes sure that a record from `snapshot` has its output and its whole failure, which may be encrypted or in the archive.
     pub(crate) async fn fetch_details(
         &mut self,
         snapshot: &dyn Snapshot,
         keys: &Keys,
     ) -> Result<(), StoreFault> {
-        if !self.is_archived() || self.archived.as_ref().is_some_and(|it| !it.has_details) {
+        Sealed::refuse(self.sealed.as_deref())?;
+        if self.archived.as_ref().is_none_or(|it| !it.has_details) {
             return Ok(());
         }
         let value = snapshot.get(&keys.batch(0)).await?;
@@ -278,10 +276,9 @@ impl Hub {
         if !record.has_ended() || record.is_archived() {
             return Ok(None);
         }
-        super::Sealed::refuse(record.sealed.as_deref())?;
+        Sealed::refuse(record.sealed.as_deref())?;
         let events = history::encoded(&*snapshot, keys).await?;
-        // That of an earlier end, if the instance has been retried.
-        let mut writes = Vec::from_iter(keys.discard_write(&record));
+        let mut writes = Vec::new();
         // Its children are remembered in the store, so that a purge needs no bucket.
         for (origin, child) in family::requested(&*snapshot, keys, &record).await? {
             let is_own = origin.app == keys.app && origin.instance == keys.instance;
@@ -297,7 +294,7 @@ impl Hub {
         }
         let mut object = Object { events, ..Object::default() };
         let has_details = record.move_details(&mut object);
-        let archived = Archived { object: name.to_owned(), ended_us: record.ended_us, has_details };
+        let archived = Archived { object: name.to_owned(), has_details };
         record.archived = Some(Box::new(archived));
         Ok(Some(Attempt { record, revision: stored.revision, object, writes }))
     }
