@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 54] = [
+const MEASURES: [(&str, Measure); 55] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("namespaces", measure::namespaces::run),
@@ -96,6 +96,7 @@ const MEASURES: [(&str, Measure); 54] = [
     ("workflows", measure::workflows::run),
     ("instances", measure::instances::run),
     ("search", measure::search::run),
+    ("repair", measure::repair::run),
     ("backlog", measure::backlog::run),
     ("large-backlog", measure::backlog::large),
     ("tenants", measure::tenants::run),

@@ -150,6 +150,13 @@ impl Server {
         cpu(&self.child.id().to_string(), 11)
     }
 
+    /// Sends SIGKILL and waits for the process to exit.
+    pub(crate) fn kill(&mut self) -> Result<()> {
+        self.child.kill()?;
+        self.child.wait()?;
+        Ok(())
+    }
+
     /// Sends SIGTERM and waits for the process to exit.
     pub(crate) fn stop(&mut self) -> Result<()> {
         if self.child.try_wait()?.is_some() {

@@ -34,6 +34,7 @@ pub(crate) mod queue;
 pub(crate) mod reads;
 pub(crate) mod recording;
 pub(crate) mod redrive;
+pub(crate) mod repair;
 pub(crate) mod replicas;
 pub(crate) mod search;
 pub(crate) mod share;
