@@ -27,7 +27,7 @@ pub fn keys(
         let Some((entry, text)) = component.entry(setting).zip(settings.text(setting)) else {
             return Ok(None);
         };
-        // Stored values name their key, as in Dapr by the name of its secret.
+        // Stored values name their key by the name of its secret, as those of other runtimes do.
         let name = match &entry.value {
             ValueSource::Literal(_) => "inline",
             ValueSource::Secret { name, .. } | ValueSource::Env(name) => name,

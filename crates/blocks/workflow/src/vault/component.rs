@@ -62,7 +62,7 @@ pub(crate) struct StorageFactory;
 
 impl Factory for StorageFactory {
     fn types(&self) -> &'static [&'static str] {
-        &["workflow.outrigger", "workflow.dapr"]
+        crate::api::COMPONENT_TYPES
     }
 
     fn check(&self, component: &Component, settings: &Settings<'_>, _: bool) -> Vec<Issue> {
@@ -80,7 +80,7 @@ impl Factory for StorageFactory {
             archive: archive(assembly, component, settings)?,
         };
         let has_key = storage.primary.is_some() || storage.secondary.is_some();
-        // Files for Dapr may have any number of components without settings.
+        // A component without settings has no effect, so there may be any number of those.
         if !has_key && !storage.allows_unencrypted && storage.archive.is_none() {
             return Ok(Vec::new());
         }
