@@ -223,6 +223,15 @@ fn a_workflow_retry_reaches_a_saga_that_waits_for_an_operator_and_no_other() -> 
     eventually("the problem", || has_problem(&node, "saga-needs-operator"));
     let outdated = retry("stuck", json!({"ifFailedBy": "2020-01-01T00:00:00Z"}))?;
     assert_eq!(outdated.code(), "ERR_WORKFLOW_NOT_FAILED");
+    // Searches see its error, and Dapr's clients see no failure.
+    let groups =
+        node.get("/v1.0-alpha1/workflows/failures?failedStep=ship")?.json()["groups"].take();
+    assert_eq!(groups[0]["sampleID"], "stuck", "{groups}");
+    let query = groups[0]["query"].as_str().unwrap_or_default();
+    let counted =
+        node.post(&format!("/v1.0-alpha1/workflow-batches/retry/count?{query}"), &json!({}))?;
+    assert_eq!(counted.json()["count"], 1, "{}", counted.text());
+    assert_eq!(becomes(&node, "stuck", "RUNNING")["dapr.workflow.failure.error_type"], Value::Null);
     assert_eq!(retry("stuck", json!({}))?.status, 202);
     drop(app.wait_for("/fail/ship", 2));
     eventually("the result", || accepted(json!({"result": {"parcel": 7}})));

@@ -104,6 +104,13 @@ fn orders_of_the_official_sdk_are_found_by_customer_wait_and_cause() -> Result<(
     assert_eq!(groups[0]["query"], format!("cause={cause}"));
     assert_eq!(run(&format!("list -o name --cause {cause}"))?, "o22\no1\n");
     assert!(run("failures")?.contains("ValueError in charge: order"));
+    // No instance of the group was created after its last failure.
+    let last = groups[0]["lastAt"].as_str().unwrap_or_default();
+    assert!(run(&format!("failures --since {last}"))?.contains(cause));
+    let signal = json!({"event": "packed"});
+    let kept =
+        node.post("/v1.0-alpha1/workflows/dapr/order/signalWithStart?instanceID=o3", &signal)?;
+    assert_eq!(kept.json(), json!({"instanceID": "o3", "waitsForRetry": true}));
 
     assert!(
         run("list --status faild").is_err_and(|it| it.to_string().contains("did you mean failed?"))

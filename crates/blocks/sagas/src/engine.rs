@@ -31,8 +31,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Sagas as a kind of workflow.
-pub const EXTENSION: Extension =
-    Extension::new("sagas", "saga", WorkflowError::NotForSagas).with_retry(crate::repair::command);
+pub const EXTENSION: Extension = Extension::new("sagas", "saga", WorkflowError::NotForSagas)
+    .with_retry(crate::repair::command)
+    .with_operator_wait(crate::repair::operator_wait);
 
 /// How many turns and how many attempts one process has in flight.
 const CONCURRENCY: [usize; 2] = [128, 4_096];

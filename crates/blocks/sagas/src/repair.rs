@@ -9,8 +9,16 @@ use bytes::Bytes;
 use outrigger_proto::workflows::OrchestrationStatus;
 use outrigger_resources::json::Json;
 use outrigger_server::clock;
-use outrigger_workflow::{Instance, Retry, RetryCommand, RetryError, api};
+use outrigger_workflow::{Instance, OperatorWait, Retry, RetryCommand, RetryError, api};
 use serde_json::json;
+
+/// The step at which a saga waits for an operator, if it does.
+pub(crate) fn operator_wait(instance: &Instance) -> Option<OperatorWait> {
+    let status: Status = serde_json::from_str(instance.custom_status.as_deref()?).ok()?;
+    let since_us = clock::instant(&status.since).map_or(0, |time| time.0.saturating_mul(1_000));
+    let wait = OperatorWait { step: status.step, message: status.cause, since_us };
+    status.needs_operator.then_some(wait)
+}
 
 /// The command for the saga with this record and this history.
 pub(crate) fn command(
@@ -21,15 +29,13 @@ pub(crate) fn command(
     if instance.status() == OrchestrationStatus::Failed {
         return Err(RetryError::Refused("the saga has compensated its steps: start a new one"));
     }
-    let status = instance.custom_status.as_deref().and_then(|it| serde_json::from_str(it).ok());
-    let Some(Status { step, since, needs_operator: true, .. }) = status else {
+    let Some(OperatorWait { step, since_us, .. }) = operator_wait(instance) else {
         return Err(RetryError::NotFailed(api::status(instance)));
     };
     if retry.from.is_some() {
         return Err(RetryError::Refused("a saga goes on only from the step at which it waits"));
     }
-    let failed_us = clock::instant(&since).map_or(0, |time| time.0.saturating_mul(1_000));
-    if retry.if_failed_by_us.is_some_and(|by_us| failed_us > by_us) {
+    if retry.if_failed_by_us.is_some_and(|by_us| since_us > by_us) {
         return Err(RetryError::Outdated);
     }
     if let Some(result) = &retry.result {

@@ -105,7 +105,7 @@ pub use listing::Order;
 pub use operations::Start;
 pub use purge::Purge;
 pub use read::{Found, Until};
-pub use repair::{Repair, Retried, Retry, RetryCommand, RetryError, RetryRule};
+pub use repair::{OperatorWait, Repair, Retried, Retry, RetryCommand, RetryError, RetryRule};
 pub use rerun::Rerun;
 pub use search::{Count, Filter, Matches, Summary};
 pub use stuck::{Obstacle, Stuck};

@@ -209,6 +209,7 @@ fn initial_record(context: &TurnContext<'_>, source: &Instance, run: &str) -> In
         flow: source.flow.clone(),
         ..Instance::default()
     };
+    record.forget_backup();
     record.set_state(OrchestrationStatus::Running);
     record
 }

@@ -6,7 +6,7 @@ use crate::{
     extension::owner_of,
     history::decoded,
     read::current_record,
-    tables::{BY_STATUS, INBOX, INSTANCES, Instance, Keys, Message, PURGE_TIMER, listed},
+    tables::{BY_STATUS, INBOX, INSTANCES, Indexed, Instance, Keys, Message, PURGE_TIMER, listed},
     time::micros,
     turn::{Turn, unnumbered_event},
     vault::{Lack, without_keys},
@@ -31,6 +31,8 @@ pub use crate::deprecated::unfinished;
 const STOPPED_AT: &str = "outrigger.restored";
 /// The tag of a stopped instance that was running, so that its history has no suspension yet.
 const WAS_RUNNING: &str = "outrigger.restored.running";
+/// The tag of a workflow that was failed in the backup. It may have been retried since, and its later steps would run twice.
+const FAILED_IN_BACKUP: &str = "outrigger.restored.failed";
 /// The reason of a resumption that moves the timers, before the number of microseconds. It is parsed from stored histories.
 const MOVED_BY: &str = "its timers are moved by microseconds: ";
 /// The output of a termination by which an operator completes a stopped instance.
@@ -56,6 +58,16 @@ impl Instance {
         self.is_suspended && self.tags.contains_key(STOPPED_AT) && !self.has_ended()
     }
 
+    /// Whether a restore has brought it back as failed.
+    pub(crate) fn has_failed_in_backup(&self) -> bool {
+        self.tags.contains_key(FAILED_IN_BACKUP)
+    }
+
+    /// Ends that, for an instance that goes on or is a copy.
+    pub(crate) fn forget_backup(&mut self) {
+        self.tags.remove(FAILED_IN_BACKUP);
+    }
+
     /// The suspension that its history lacks. SDKs fail a workflow that is resumed without one.
     pub(crate) fn take_suspension(&mut self, now_us: u64) -> Option<HistoryEvent> {
         self.tags.remove(WAS_RUNNING)?;
@@ -68,6 +80,16 @@ impl Instance {
             self.tags.insert(WAS_RUNNING.to_owned(), String::new());
         }
         self.tags.insert(STOPPED_AT.to_owned(), at_us.to_string());
+        self.store(tx, keys, before);
+    }
+
+    fn tag_as_failed(&mut self, tx: &Tx, keys: &Keys) {
+        let before = self.indexed();
+        self.tags.insert(FAILED_IN_BACKUP.to_owned(), true.to_string());
+        self.store(tx, keys, before);
+    }
+
+    fn store(&self, tx: &Tx, keys: &Keys, before: Indexed) {
         tx.put(&INSTANCES, &keys.pair(), self, None);
         keys.index_writes(Some(before), Some(self.indexed()))
             .into_iter()
@@ -247,14 +269,20 @@ impl Recovery for WorkflowBlock {
     /// This includes the instances of extensions.
     fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
         let stop = |tx: &Tx, (app, id): &(String, String), mut instance: Instance| {
-            // Its last change is later if the store's time has been set back.
-            let at_us = instance.updated_us.max(space.now().0 * 1_000);
-            instance.stop_clock(tx, &Keys::new(app, id), at_us);
+            let keys = Keys::new(app, id);
+            if !instance.has_ended() {
+                // Its last change is later if the store's time has been set back.
+                let at_us = instance.updated_us.max(space.now().0 * 1_000);
+                instance.stop_clock(tx, &keys, at_us);
+            } else if owner_of(app) == app {
+                // A failed instance of an extension is never retried.
+                instance.tag_as_failed(tx, &keys);
+            }
         };
         Box::pin(async move {
             crate::batch::cancel_restored(space).await?;
             let space = &without_keys(space);
-            rewrite(space, &INSTANCES, can_be_stopped, stop).await?;
+            rewrite(space, &INSTANCES, |it| can_be_stopped(it) || it.has_failed(), stop).await?;
             withheld::withhold(space).await
         })
     }

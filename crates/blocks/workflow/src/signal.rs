@@ -1,6 +1,6 @@
 //! Signal-with-start: an event for an instance that is started with it unless it is running; and ids that are never reused.
 //!
-//! The event takes one of two ways, each a single commit. It is stored in the inbox on the condition that the instance has not ended,
+//! The event takes one of two ways, each a single commit. It is stored in the inbox on the condition that the instance runs or may be retried,
 //! or among the first events of a new instance on the condition that the id is free. If the condition fails, the other way is tried.
 //!
 //! An instance that [takes signals](Instance::takes_signals) cannot end by itself while its inbox has an event that its code has not
@@ -25,6 +25,7 @@ const ROUNDS_MAX: usize = 1_000;
 
 impl Workflows {
     /// Raises the event `name` on the instance `start.id`. If that is absent or has ended, starts it with the event.
+    /// A failed workflow is not replaced: it keeps the event for its retry.
     ///
     /// # Errors
     /// [`WorkflowError::Exists`] if the instance is of another workflow, or has ended and its id cannot be reused; see [`WorkflowError`].
@@ -56,7 +57,7 @@ impl Workflows {
             engine.0.authorize(action, Subject::Named(&start.name)).await?;
         }
         for _ in 0..ROUNDS_MAX {
-            if engine.raise_if_running(&start, &raised, receipt.as_ref()).await? {
+            if engine.raise_if_wanted(&start, &raised, receipt.as_ref()).await? {
                 return Ok(start.id);
             }
             match engine.create(start.clone(), receipt.clone(), Some(raised.clone())).await {
@@ -69,7 +70,7 @@ impl Workflows {
     }
 
     /// Stores the event for the instance of `start`. Returns `false` if that has to be started instead.
-    async fn raise_if_running(
+    async fn raise_if_wanted(
         &self,
         start: &Start,
         raised: &EventRaisedEvent,
@@ -82,7 +83,7 @@ impl Workflows {
             let Some((mut record, _)) = tx.get(&INSTANCES, &keys.pair()).await? else {
                 return Ok(false);
             };
-            if record.has_ended() {
+            if record.has_ended() && !hub.keeps_events(&record) {
                 let is_free = !start.is_unique && !hub.keeps_id(&record);
                 return if is_free { Ok(false) } else { Err(taken()) };
             }
@@ -112,6 +113,11 @@ impl Workflows {
 }
 
 impl Hub {
+    /// Whether a retry may want what arrives for `record`. A failed instance of an extension has been undone.
+    pub(crate) fn keeps_events(&self, record: &Instance) -> bool {
+        record.has_failed() && self.extension().is_none()
+    }
+
     /// Whether no client may start another instance with the id of `record`, since its workflow has `reuseIds: false`.
     pub(crate) fn keeps_id(&self, record: &Instance) -> bool {
         if self.client != self.app {

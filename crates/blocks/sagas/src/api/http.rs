@@ -163,7 +163,7 @@ async fn start(
     .await;
     if let Ok(Ok(Some(Found { instance, .. }))) = ended {
         api::status(&instance).clone_into(&mut answer.runtime_status);
-        answer.output = instance.output.as_ref().map(|output| parsed(Some(output)));
+        answer.output = api::output_of(&instance)?.map(|output| parsed(Some(&output)));
         answer.error = instance.failure.map(|failure| failure.error_message);
     }
     Ok(Json(answer))

@@ -40,6 +40,8 @@ outrigger_server::catalogue! {
         "Check the id; outrigger workflow batch list shows the batches of the last seven days.";
     BATCH_LIMIT = "ERR_WORKFLOW_BATCH_LIMIT", "", 409, FailedPrecondition,
         "Wait for a batch to end, or cancel one; outrigger workflow batch list shows them.";
+    BATCH_UNTAGGED = "ERR_WORKFLOW_BATCH_TAGS_NOT_READY", "", 409, FailedPrecondition,
+        "Try again later, or give ids; tags are derived while the app has a worker and no runtime is older than 0.5.";
     BATCH = "ERR_WORKFLOW_BATCH", "", 500, Internal, "";
     WORKFLOW_START = "ERR_START_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_GET = "ERR_GET_WORKFLOW", "", 500, Internal, "";

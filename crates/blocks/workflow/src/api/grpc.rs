@@ -92,7 +92,7 @@ async fn get(x: Call, request: Request<pb::GetWorkflowRequest>) -> Answer<pb::Ge
         created_at: Some(crate::timestamp(found.instance.created_us)),
         last_updated_at: Some(crate::timestamp(found.instance.updated_us)),
         runtime_status: status(&found.instance).to_owned(),
-        properties: properties(&found),
+        properties: properties(&found)?,
     }))
 }
 

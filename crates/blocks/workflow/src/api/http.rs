@@ -174,7 +174,7 @@ async fn get(
         runtime_status: status(&found.instance).to_owned(),
         created_at: rfc3339(Wall(found.instance.created_us / 1_000)),
         last_updated_at: rfc3339(Wall(found.instance.updated_us / 1_000)),
-        properties: properties(&found),
+        properties: properties(&found)?,
         workflow_name: found.instance.name.clone(),
         tags: if waits.is_some() { found.instance.tags.clone() } else { Default::default() },
         error: found.instance.error().filter(|_| waits.is_some()).map(WorkflowFailure::in_full),

@@ -21,7 +21,7 @@ pub use crate::flow::api as queues;
 pub use crate::vault::api as storage;
 pub(crate) use grpc::event_data;
 pub(crate) use observer::Telemetry;
-pub use operation::{fault, find, start_once, status};
+pub use operation::{fault, find, output_of, start_once, status};
 
 use outrigger_server::{grpc::Rpc, http::route::Route};
 

@@ -164,12 +164,12 @@ pub fn status(instance: &Instance) -> &'static str {
 }
 
 /// The input, output, custom status and failure of an instance, as response properties.
-pub(super) fn properties(found: &Found) -> BTreeMap<String, String> {
+pub(super) fn properties(found: &Found) -> Result<BTreeMap<String, String>, Fault> {
     let Found { instance, input } = found;
-    let failure = instance.failure.as_ref();
+    let failure = instance.shown_failure();
     let known = [
         ("dapr.workflow.input", input.clone()),
-        ("dapr.workflow.output", instance.output.clone()),
+        ("dapr.workflow.output", output_of(instance)?),
         ("dapr.workflow.custom_status", instance.custom_status.clone()),
         ("dapr.workflow.failure.error_type", failure.map(|failure| failure.error_type.clone())),
         ("dapr.workflow.failure.error_message", failure.map(|one| one.error_message.clone())),
@@ -177,7 +177,17 @@ pub(super) fn properties(found: &Found) -> BTreeMap<String, String> {
         ("outrigger.workflow.archived", instance.is_archived().then(|| "true".to_owned())),
     ];
     let known = known.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    known.collect()
+    Ok(known.collect())
+}
+
+/// The output of an instance, for a response.
+///
+/// # Errors
+/// If the record lacks it.
+pub fn output_of(instance: &Instance) -> Result<Option<String>, Fault> {
+    let output =
+        instance.whole_output().map_err(|lack| fault(&codes::WORKFLOW_GET, &lack.into()))?;
+    Ok(output.map(str::to_owned))
 }
 
 /// The error for an instance that does not exist.

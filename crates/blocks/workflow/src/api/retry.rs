@@ -40,6 +40,8 @@ pub struct RetryBody {
     pub result: Option<Box<RawValue>>,
     /// With `true`, its parent is left as it is.
     pub alone: bool,
+    /// Must be `true` for an instance that a restore has brought back as failed.
+    pub after_restore: bool,
     /// Who retries it, for its history; by default the calling app.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
@@ -84,6 +86,8 @@ async fn retry(
         from: body.from,
         result: body.result.map(|result| result.get().to_owned()),
         is_alone: body.alone,
+        is_after_restore: body.after_restore,
+        spares_refusals: false,
         if_failed_by_us: body.if_failed_by.as_deref().map(end_of_millisecond).transpose()?,
     };
     let retried = workflows.retry(&id, retry).await.map_err(|error| retry_fault(&id, &error))?;

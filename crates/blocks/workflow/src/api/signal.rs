@@ -3,11 +3,10 @@
 use super::{
     codes,
     http::start_of,
-    messages::StartedWorkflow,
     operation::{find, start_or_signal},
     parameters::StartQuery,
 };
-use crate::Start;
+use crate::{Start, read::record};
 use outrigger_proto::workflows::EventRaisedEvent;
 use outrigger_server::{
     any_case,
@@ -16,15 +15,18 @@ use outrigger_server::{
     idempotency::RequestKey,
     routes,
 };
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 routes! {
     /// Sends an event to the instance `instanceID`. If that is absent or has ended, starts it with the event.
+    /// A failed workflow is not replaced: it keeps the event for its retry.
     SignalWithStartWorkflow: App POST ALPHA1 "workflows/{component}/{name}/signalWithStart" {
         headers: ["Idempotency-Key"],
         query: StartQuery,
         json: SignalBody<'a>,
-        answer: Json<StartedWorkflow, 202>,
+        answer: Json<SignalledWorkflow, 202>,
         handler: signal,
     }
 }
@@ -41,10 +43,23 @@ any_case! {
     }
 }
 
+/// The instance that has got an event.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct SignalledWorkflow {
+    /// The id of the instance.
+    #[serde(rename = "instanceID")]
+    pub id: String,
+    /// Present if the instance has failed. The event is kept, and takes effect only after a retry.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_retry: bool,
+}
+
 async fn signal(
     x: &Exchange<'_>,
     request: Request<'_, SignalWithStartWorkflow>,
-) -> Result<Json<StartedWorkflow, 202>, Fault> {
+) -> Result<Json<SignalledWorkflow, 202>, Fault> {
     let [_, name] = request.path()?;
     let query = request.query();
     let body = request.json().await?;
@@ -60,5 +75,8 @@ async fn signal(
     let raised = EventRaisedEvent { name: event, input: body.data.map(text) };
     let key = RequestKey::of_http(x)?;
     let id = start_or_signal((x.host, x.trace), &workflows, key, (start, Some(raised))).await?;
-    Ok(Json(StartedWorkflow { id }))
+    // The event is stored, so a failed read must not fail the request.
+    let found = record(workflows.space(), workflows.app(), &id).await.ok().flatten();
+    let waits_for_retry = found.is_some_and(|instance| instance.has_failed());
+    Ok(Json(SignalledWorkflow { id, waits_for_retry }))
 }

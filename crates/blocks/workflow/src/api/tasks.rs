@@ -1,6 +1,6 @@
 //! The durabletask gRPC service (`TaskHubSidecarService`), which the workflow SDKs use as workers and as clients.
 
-use super::operation::{counted, fault, find, find_for, holder, start_once};
+use super::operation::{counted, fault, find, find_for, holder, output_of, start_once};
 use crate::{
     Found, Order, Purge, Rerun, Start, Until, WORKER_CONCURRENCY, WorkItem, WorkflowError,
     Workflows, api::codes, micros, timestamp,
@@ -125,19 +125,26 @@ async fn find_instance(
         })?,
     };
     let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
-    let workflow_state = found.map(|found| state(request.instance_id, found, with_payloads));
+    let workflow_state =
+        found.map(|found| state(request.instance_id, found, with_payloads)).transpose()?;
     let exists = workflow_state.is_some();
     Ok(Response::new(pb::GetInstanceResponse { exists, workflow_state }))
 }
 
 /// An instance in its wire form.
-fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::WorkflowState {
+fn state(
+    instance_id: String,
+    found: Found,
+    with_payloads: bool,
+) -> Result<pb::WorkflowState, Fault> {
     let Found { instance, input } = found;
+    let output = if with_payloads { output_of(&instance)? } else { None };
+    let failure_details = instance.shown_failure().cloned();
     let at = |us: u64| (us > 0).then(|| timestamp(us));
     let parent = instance.parent.as_ref();
     let status = instance.status();
     let version = instance.code_version.or(Some(instance.version));
-    pb::WorkflowState {
+    Ok(pb::WorkflowState {
         instance_id,
         version: version.filter(|version| !version.is_empty()),
         workflow_status: status.into(),
@@ -145,9 +152,9 @@ fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::Workflow
         created_timestamp: at(instance.created_us),
         last_updated_timestamp: at(instance.updated_us),
         input,
-        output: instance.output.filter(|_| with_payloads),
+        output,
         custom_status: instance.custom_status.filter(|_| with_payloads),
-        failure_details: instance.failure,
+        failure_details,
         execution_id: Some(instance.run),
         completed_timestamp: at(instance.ended_us),
         parent_instance_id: parent
@@ -156,7 +163,7 @@ fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::Workflow
         parent_app_id: parent.and_then(|parent| parent.app_id.clone()),
         started_at: at(instance.started_us),
         name: instance.name,
-    }
+    })
 }
 
 async fn raise(x: Call, request: Request<pb::RaiseEventRequest>) -> Answer<pb::RaiseEventResponse> {

@@ -7,7 +7,10 @@
 //! | retry | nothing | retries the instance if its failure is older than the batch |
 //! | purge | nothing | purges the instance if it is still there |
 
-use super::tables::{Outcome, Plan, Target, Verb};
+use super::{
+    selection::Selection,
+    tables::{Outcome, Plan, Target, Verb},
+};
 use crate::{
     COMMAND_PREFIX, Retry, RetryError, RetryRule,
     access::Action,
@@ -96,8 +99,12 @@ impl Workflows {
     /// Whether this engine's `instance` had failed by `as_of_us`, and still waits for a retry.
     fn wants_retry(&self, instance: &Instance, as_of_us: u64) -> bool {
         let Some(extension) = self.0.extension() else {
-            return instance.needs_repair() && instance.last_repair_us() <= as_of_us;
+            return instance.needs_repair() && instance.failed_or_retried_us() <= as_of_us;
         };
+        if instance.sealed.is_some() {
+            // The rule cannot read it. Its retry then reports the missing key.
+            return instance.failure.is_some() && !instance.has_ended();
+        }
         let retry = Retry { if_failed_by_us: Some(as_of_us), ..Retry::default() };
         // The record tells whether a retry is needless. Only its command depends on the history.
         let is_needless =
@@ -191,8 +198,14 @@ impl Actions<'_> {
             result: self.plan.data.clone(),
             is_alone: self.plan.is_alone,
             if_failed_by_us: Some(self.plan.as_of_us),
+            is_after_restore: self.plan.is_after_restore,
+            spares_refusals: Selection::of(self.plan)?.spares_refusals(),
         };
         match engine.retry(&target.id, retry).await {
+            Ok(retried) if retried.dropped_events > 0 => Ok(Outcome::Failed(format!(
+                "it is retried, but {} events for it were not kept: raise them again",
+                retried.dropped_events
+            ))),
             Ok(_) => Ok(Outcome::Done),
             // It needed a retry when it was taken. So it has had one: before a crash, or with a relative.
             Err(error) if error.is_needless() => Ok(Outcome::Done),

@@ -15,7 +15,7 @@ use super::{
     selection::{Selected, Selection},
     tables::{BATCH_DATA, Outcome, PLANS, PROGRESS, Plan, Progress, State, Target, Verb},
 };
-use crate::{error::WorkflowError, hub::Workflows, tables::Keys};
+use crate::{error::WorkflowError, hub::Workflows, tables::Keys, vault::Lack};
 use futures_util::{StreamExt, stream};
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Level, Stamp, StoreFault, TransactError, Tx, Write};
@@ -42,9 +42,10 @@ struct Stored {
     revision: u64,
 }
 
-/// Whether a later attempt may succeed.
+/// Whether a later attempt may succeed. A key or an archived history that one instance lacks may never come.
 fn is_passing(error: &WorkflowError) -> bool {
-    matches!(error, WorkflowError::Store(fault) if fault.is_transient() || matches!(fault, StoreFault::Full(_)))
+    let WorkflowError::Store(fault) = error else { return false };
+    (fault.is_transient() || matches!(fault, StoreFault::Full(_))) && Lack::of(fault).is_none()
 }
 
 impl<'a> Drive<'a> {

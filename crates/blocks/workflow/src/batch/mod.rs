@@ -51,6 +51,8 @@ pub(crate) enum BatchError {
     NoMatch(Verb),
     #[error("the app has {RUNNING_MAX} running batches already")]
     TooMany,
+    #[error("{0}, so nothing was changed")]
+    Untagged(String),
     #[error("there is no batch {0:?}")]
     NotFound(String),
     #[error(transparent)]
@@ -94,7 +96,7 @@ impl Workflows {
     }
 
     /// How many instances a batch with this plan would take.
-    pub(crate) async fn count_for(&self, plan: &Plan) -> Result<Count, WorkflowError> {
+    pub(crate) async fn count_for(&self, plan: &Plan) -> Result<Count, BatchError> {
         Selection::of(plan)?.count(self).await
     }
 

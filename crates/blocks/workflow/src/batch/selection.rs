@@ -1,6 +1,9 @@
 //! The instances of a batch: those that it names, or those that match its filter and that its action would change.
 
-use super::tables::{Plan, Verb};
+use super::{
+    BatchError,
+    tables::{Plan, Verb},
+};
 use crate::{
     Count, Filter, Order,
     access::{Action, Subject},
@@ -89,9 +92,19 @@ impl<'a> Selection<'a> {
         Ok(())
     }
 
-    pub(super) async fn count(&self, workflows: &Workflows) -> Result<Count, WorkflowError> {
-        if self.filter.is_none() {
+    /// Whether it is a retry that leaves alone what the app has decided against: its filter does not ask for those errors.
+    pub(super) fn spares_refusals(&self) -> bool {
+        let is_general = |filter: &Filter| filter.cause.is_none() && filter.error.is_none();
+        self.plan.verb() == Verb::Retry && self.filter.as_ref().is_some_and(is_general)
+    }
+
+    /// Counts the instances. Refuses a filter that would miss some.
+    pub(super) async fn count(&self, workflows: &Workflows) -> Result<Count, BatchError> {
+        let Some(filter) = &self.filter else {
             return Ok(Count { instances: self.plan.ids.len() as u64, is_complete: true });
+        };
+        if let Some(warning) = Box::pin(workflows.tag_warning(filter)).await? {
+            return Err(BatchError::Untagged(warning));
         }
         let world = &**workflows.0.world();
         let deadline = Deadline::after(world, COUNT_WITHIN);
@@ -131,8 +144,11 @@ impl<'a> Selection<'a> {
                 }
             }
         }
-        page.retain(|it| {
-            it.instance.as_ref().is_some_and(|found| self.plan.applies_to(it.engine, found))
+        let is_spared = |found: &Instance| {
+            self.spares_refusals() && found.error().is_some_and(|error| error.is_declined)
+        };
+        page.retain(|Selected { engine, instance, .. }| {
+            instance.as_ref().is_some_and(|it| self.plan.applies_to(engine, it) && !is_spared(it))
         });
         Ok((page, found.next))
     }

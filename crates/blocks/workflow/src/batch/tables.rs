@@ -88,6 +88,9 @@ pub(crate) struct Plan {
     /// See [`Retry::is_alone`](crate::Retry::is_alone).
     #[prost(bool, tag = "14")]
     pub(crate) is_alone: bool,
+    /// See [`Retry::is_after_restore`](crate::Retry::is_after_restore).
+    #[prost(bool, tag = "15")]
+    pub(crate) is_after_restore: bool,
 }
 
 /// How far a batch is.

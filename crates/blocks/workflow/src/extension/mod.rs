@@ -15,6 +15,7 @@ use crate::{
     hub::{Hub, Workflows, locked},
     listing::{Order, Page},
     read::record,
+    repair::OperatorWait,
     tables::Instance,
 };
 use outrigger_kernel::{Deadline, within};
@@ -48,6 +49,8 @@ pub struct Extension {
     pub refusal: fn(&'static str) -> WorkflowError,
     /// What [`Workflows::retry`] does with its instances, if it applies to them.
     pub retry: Option<crate::RetryRule>,
+    /// Tells from the record of an instance whether it waits for an operator.
+    pub operator_wait: Option<fn(&Instance) -> Option<OperatorWait>>,
 }
 
 impl Extension {
@@ -58,13 +61,19 @@ impl Extension {
         noun: &'static str,
         refusal: fn(&'static str) -> WorkflowError,
     ) -> Self {
-        Self { name, noun, refusal, retry: None }
+        Self { name, noun, refusal, retry: None, operator_wait: None }
     }
 
     /// The same with a rule for retries.
     #[must_use]
     pub const fn with_retry(self, rule: crate::RetryRule) -> Self {
         Self { retry: Some(rule), ..self }
+    }
+
+    /// The same with instances that may wait for an operator.
+    #[must_use]
+    pub const fn with_operator_wait(self, rule: fn(&Instance) -> Option<OperatorWait>) -> Self {
+        Self { operator_wait: Some(rule), ..self }
     }
 
     /// The name under which the instances of `app` are stored.

@@ -41,6 +41,15 @@ pub enum RetryError {
     /// A result is given, but not for exactly one activity or child workflow.
     #[error("choose with --from the activity or child workflow that gets the result")]
     ResultWithoutStep,
+    /// The instance is as a backup had it.
+    #[error(
+        "it was restored from a backup, and may have been retried after that was taken: \
+         find out, and add --after-restore if it was not"
+    )]
+    Restored,
+    /// The app has decided against this step, and the request spares such steps.
+    #[error("{0} was refused for good: to repeat it, name the instance by its id, cause or error")]
+    Declined(String),
     /// More than this many instances would have to be retried together.
     #[error("more than {0} instances have failed with it: first retry its children with --alone")]
     TooMany(usize),
@@ -64,7 +73,7 @@ pub enum RetryError {
 }
 
 impl RetryError {
-    /// Whether the instance needs no retry, or has had it. A bulk retry passes over such an instance.
+    /// Whether the instance needs no retry, or has had it.
     #[must_use]
     pub fn is_needless(&self) -> bool {
         matches!(self, Self::NotFailed(_) | Self::Outdated)

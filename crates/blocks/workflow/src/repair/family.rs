@@ -37,11 +37,17 @@ pub(super) async fn retry(
     if !own.record.needs_repair() {
         return Err(RetryError::NotFailed(status(&own.record)));
     }
-    if retry.if_failed_by_us.is_some_and(|by_us| own.record.last_repair_us() > by_us) {
+    if retry.if_failed_by_us.is_some_and(|by_us| own.record.failed_or_retried_us() > by_us) {
         return Err(RetryError::Outdated);
     }
-    let dropped_events = own.record.repair.as_ref().map_or(0, |repair| repair.dropped_events);
     let plan = plan_for(&own, retry.from)?;
+    if retry.result.is_some() && retry.from.is_none() {
+        // A result is meant for the step that the instance's error shows, and by which a filter has selected it.
+        let recipient = own.past.name_of(own.past.recipient(&plan)?);
+        if own.record.error().is_some_and(|error| error.blames_other_than(recipient)) {
+            return Err(RetryError::ResultWithoutStep);
+        }
+    }
     let mut all = vec![own.reopen(hub, &plan, retry, retry.result.as_ref()).await?];
     if !retry.is_alone {
         add_ancestors(hub, own, retry, &mut all).await?;
@@ -49,6 +55,7 @@ pub(super) async fn retry(
     if !add_descendants(hub, retry, &mut all).await? || !store(hub, &all).await? {
         return Ok(None);
     }
+    let dropped_events = all.iter().map(|it| it.dropped_events).fold(0, u32::saturating_add);
     let mut all = all.into_iter();
     let steps = all.next().map(|own| own.steps).unwrap_or_default();
     let relatives = all.map(|relative| relative.keys.instance).collect();

@@ -8,10 +8,11 @@
 //! | `steps.rs` | what a history says about its steps: pure |
 //! | `plan.rs` | which steps run again, and how much of the history stays: pure |
 //! | `reopen.rs` | the record, history and inbox of one instance after its retry |
+//! | `requests.rs` | the requests to other apps and to children that a retried instance sends again: pure |
 //! | `family.rs` | the parents and children that are retried with an instance, all in one commit |
 //! | `note.rs` | what a retry leaves in the history |
 //! | `pause.rs` | `onError: pause`: pure |
-//! | `../runner/repairs.rs` | keeping the events of a failed instance; putting a result in the place of a failure |
+//! | `../runner/repairs.rs` | keeping the events of a failed instance; sending those requests; putting a result in the place of a failure |
 
 mod error;
 mod family;
@@ -19,17 +20,19 @@ pub(crate) mod note;
 pub(crate) mod pause;
 mod plan;
 mod reopen;
+mod requests;
 mod steps;
 
 pub use error::RetryError;
 pub(crate) use plan::quotes;
 pub(crate) use reopen::history_writes;
+pub(crate) use requests::send_again;
 pub(crate) use steps::outcome_of;
 
 use crate::{access::Action, hub::Workflows, tables::Instance};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_proto::workflows::OrchestrationStatus;
+use outrigger_proto::workflows::{OrchestrationStatus, TaskFailureDetails};
 use outrigger_work::Pauses;
 use std::time::Duration;
 
@@ -54,6 +57,10 @@ pub struct Retry {
     /// Only if the instance had failed by this time, in microseconds since 1970, and has not been retried since. A request with a
     /// fixed time can be repeated safely: it takes effect once.
     pub if_failed_by_us: Option<u64>,
+    /// Whether it may be an instance that a restore has brought back as failed.
+    pub is_after_restore: bool,
+    /// Whether the retry is refused if it would repeat a step that the app has decided against, as for a declined card.
+    pub spares_refusals: bool,
 }
 
 /// What a retry has done.
@@ -64,7 +71,7 @@ pub struct Retried {
     pub steps: Vec<String>,
     /// The ids of the parents and children that go on with it.
     pub relatives: Vec<String>,
-    /// How many events for the failed instance were not kept, because there were too many.
+    /// How many events for these instances were not kept, because there were too many.
     pub dropped_events: u32,
 }
 
@@ -81,6 +88,17 @@ pub struct RetryCommand {
 
 /// How an extension retries an instance with this record and this history.
 pub type RetryRule = fn(&Instance, &[Bytes], &Retry) -> Result<RetryCommand, RetryError>;
+
+/// A step of an extension's instance that has failed, and waits for an operator. Searches see it as the instance's error.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperatorWait {
+    /// The name of the step.
+    pub step: String,
+    /// Why it has failed.
+    pub message: String,
+    /// When it has failed, in microseconds since 1970.
+    pub since_us: u64,
+}
 
 /// The part of an instance's record that is about its repair.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -103,6 +121,12 @@ pub struct Repair {
     /// How many more were dropped.
     #[prost(uint32, tag = "6")]
     pub dropped_events: u32,
+    /// Since when it is paused by an error, or waits for an operator; 0 if it does not.
+    #[prost(uint64, tag = "7")]
+    pub paused_us: u64,
+    /// The retried steps whose requests, to another app or to a child, are still to be sent. They wait for its place in a flow.
+    #[prost(int32, repeated, tag = "8")]
+    pub unsent: Vec<i32>,
 }
 
 impl Instance {
@@ -127,9 +151,26 @@ impl Instance {
         self.repair.as_ref().map_or(&[], |repair| &repair.gaps)
     }
 
-    /// When it last failed or was retried.
-    pub(crate) fn last_repair_us(&self) -> u64 {
-        self.ended_us.max(self.repair.as_ref().map_or(0, |repair| repair.retried_us))
+    /// See [`Repair::unsent`].
+    pub(crate) fn unsent(&self) -> &[i32] {
+        self.repair.as_ref().map_or(&[], |repair| &repair.unsent)
+    }
+
+    /// When it has ended, has paused with an error, or has begun to wait for an operator.
+    pub(crate) fn halted_us(&self) -> Option<u64> {
+        let paused_us = self.repair.as_ref().map_or(0, |repair| repair.paused_us);
+        [self.ended_us, paused_us].into_iter().find(|time_us| *time_us > 0)
+    }
+
+    /// The time of its last failure or retry, whichever is later.
+    pub(crate) fn failed_or_retried_us(&self) -> u64 {
+        let retried_us = self.repair.as_ref().map_or(0, |repair| repair.retried_us);
+        retried_us.max(self.halted_us().unwrap_or(0))
+    }
+
+    /// The failure that Dapr's API shows. Its SDKs would take a saga that waits for an operator for one that has failed.
+    pub(crate) fn shown_failure(&self) -> Option<&TaskFailureDetails> {
+        self.failure.as_ref().filter(|_| self.has_ended() || self.is_stalled)
     }
 }
 
@@ -166,7 +207,7 @@ impl Workflows {
         mut retry: Retry,
     ) -> Result<Retried, RetryError> {
         // If another retry gets ahead of this one, this one must not go for the failure that follows.
-        retry.if_failed_by_us.get_or_insert(seen.last_repair_us());
+        retry.if_failed_by_us.get_or_insert(seen.failed_or_retried_us());
         let world = &**self.0.world();
         let deadline = Deadline::after(world, RETRY_WITHIN);
         let mut conflicts = 0;

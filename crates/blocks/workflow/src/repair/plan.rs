@@ -7,6 +7,7 @@ use super::{
     RetryError,
     steps::{Kind, Step, Steps, describe, is_action, outcome_of, turn_start},
 };
+use crate::history::step_of;
 use outrigger_proto::workflows::{HistoryEvent, TaskFailureDetails, history_event::EventType};
 use std::collections::BTreeSet;
 
@@ -42,6 +43,12 @@ impl Past {
     }
 
     /// The plan for the steps that have caused the instance's `error`, and for the other failed branches of their fan-out.
+    ///
+    /// | the error | result |
+    /// |---|---|
+    /// | quotes a handled failure, and no open one of the latest turn | refused |
+    /// | quotes an open failure, or follows one that the code has not turned away from | those of the latest turn, and the quoted ones, run again |
+    /// | has another cause | only the code runs again |
     pub(super) fn plan(&self, error: &TaskFailureDetails) -> Result<Plan, RetryError> {
         let cut = self.before_failing_turn();
         let latest = self.latest_turn(cut);
@@ -78,8 +85,7 @@ impl Past {
         let given = i32::try_from(from).ok().filter(|number| steps.contains_key(number));
         let given = given.ok_or(RetryError::NoStep(from))?;
         // Each attempt has a number of its own, and any of them means the step.
-        let last = self.steps.last_attempt(given);
-        let chosen = if steps[&last].has_failed { last } else { given };
+        let chosen = self.steps.last_attempt(given);
         let step = &steps[&chosen];
         let next = step.outcome.and_then(|outcome| self.steps.advance_after(outcome));
         let first_dependent = next.into_iter().chain(step.retried_at).min();
@@ -169,6 +175,11 @@ impl Past {
             _ => "",
         };
         format!("{}{outcome}", describe(event))
+    }
+
+    /// The name of the activity or child workflow `number`.
+    pub(super) fn name_of(&self, number: i32) -> &str {
+        step_of(&self.events[self.steps.by_number[&number].position]).map_or("", |(name, _)| name)
     }
 
     /// The step of `plan` that gets a result which is given by hand.

@@ -4,19 +4,20 @@ use super::{
     Repair, Retry, RetryError,
     note::{Note, error_text},
     plan::{Past, Plan},
-    steps::{Kind, Step, is_action, is_turn_start, outcome_of},
+    steps::{Kind, Step, is_action, is_turn_start, outcome_of, target_of},
 };
 use crate::{
     family,
     history::{self, decoded},
     hub::Hub,
     offers::TURN,
+    refusal::is_declined,
     restored::{moved, moved_by},
     tables::{
         Batch, Caller, INBOX, INSTANCES, Instance, Keys, Message, PURGE_TIMER, PendingTimer, put,
     },
     time::{due, micros, timestamp},
-    turn::{Outgoing, Turn, TurnContext, from_app, is_control, remote, unnumbered_event},
+    turn::{Turn, from_app, is_control, unnumbered_event},
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, Level, Snapshot, Stamp, StoreFault, Write};
@@ -56,6 +57,8 @@ pub(super) struct Reopened {
     pub(super) steps: Vec<String>,
     /// Its failed children, which it waits for again.
     pub(super) children: Vec<Keys>,
+    /// How many events for it were not kept.
+    pub(super) dropped_events: u32,
 }
 
 impl Stored {
@@ -93,6 +96,9 @@ impl Stored {
         retry: &Retry,
         result: Option<&String>,
     ) -> Result<Reopened, RetryError> {
+        if self.record.has_failed_in_backup() && !retry.is_after_restore {
+            return Err(RetryError::Restored);
+        }
         let mut edit = Edit::new(self, plan, hub);
         let recipient = result.map(|_| self.past.recipient(plan)).transpose()?;
         for (&number, step) in &self.past.steps.by_number {
@@ -100,6 +106,10 @@ impl Stored {
             let is_running = step.outcome.is_none() && self.is_running(number, step).await?;
             if is_running && (step.position >= plan.cut || is_again) {
                 return Err(RetryError::StillRunning(self.past.describe(number)));
+            }
+            let is_refusal = self.past.error_of(step).is_some_and(is_declined);
+            if is_again && is_refusal && retry.spares_refusals {
+                return Err(RetryError::Declined(self.past.describe(number)));
             }
             if step.position >= plan.cut {
                 edit.discard(step);
@@ -165,7 +175,7 @@ struct Edit<'a> {
     plan: &'a Plan,
     hub: &'a Hub,
     now_us: u64,
-    /// The new record and history, and the messages to other instances.
+    /// The new record and history.
     turn: Turn,
     /// Events that follow those which are delivered again.
     results: Vec<HistoryEvent>,
@@ -175,6 +185,8 @@ struct Edit<'a> {
     children: Vec<Keys>,
     /// The steps that start anew because it is not known how far they had come.
     unknown: Vec<i32>,
+    /// See [`Repair::unsent`].
+    unsent: Vec<i32>,
     /// By position, how far the resumptions after a restore have moved the timers that were set before.
     moves: BTreeMap<usize, i64>,
 }
@@ -203,19 +215,8 @@ impl<'a> Edit<'a> {
             writes: Vec::new(),
             children: Vec::new(),
             unknown: Vec::new(),
+            unsent: Vec::new(),
         }
-    }
-
-    fn with_context<T>(&mut self, f: impl FnOnce(&TurnContext<'_>, &mut Turn) -> T) -> T {
-        let hub = self.hub;
-        let context = TurnContext {
-            app: &self.stored.keys.app,
-            instance: &self.stored.keys.instance,
-            now_us: self.now_us,
-            new_id: &|| hub.new_id(),
-            past: &[],
-        };
-        f(&context, &mut self.turn)
     }
 
     /// Takes a step out of the history. A child that it has started remains a descendant.
@@ -278,60 +279,44 @@ impl<'a> Edit<'a> {
             self.restart_activity(number, step, has_succeeded);
             return Ok(());
         }
+        // A child that was retried alone has reported its result. Its own record may be purged, or encrypted with another key.
+        let later = step.later_outcome.filter(|_| step.has_failed);
+        if let Some(EventType::ChildWorkflowInstanceCompleted(done)) =
+            later.and_then(|at| self.stored.past.events[at].event_type.as_ref())
+        {
+            self.give_result(number, step, done.result.clone());
+            return Ok(());
+        }
         match self.stored.child(step).await?.filter(|_| !has_succeeded) {
             // It has been retried alone.
             Some((_, child)) if !child.has_ended() => {}
             Some((keys, mut child)) if child.state() == OrchestrationStatus::Completed => {
                 child.fetch_details(&*self.stored.snapshot, &keys).await?;
-                self.give_result(number, step, child.output);
+                self.give_result(number, step, child.whole_output()?.map(str::to_owned));
             }
             Some((keys, child)) if child.has_failed() => self.children.push(keys),
+            // It starts from its beginning, under its old id.
             _ => {
                 self.unknown.extend((!has_succeeded).then_some(number));
-                self.restart_child(number, step);
+                self.unsent.push(number);
             }
         }
         Ok(())
     }
 
     fn restart_activity(&mut self, number: i32, step: &Step, has_succeeded: bool) {
-        let event = &mut self.turn.events[step.position];
+        let Turn { record, events, .. } = &mut self.turn;
+        let event = &mut events[step.position];
         if let (true, Some(EventType::TaskScheduled(task))) = (has_succeeded, &mut event.event_type)
         {
-            // Its effect is wanted once more, so the activity must not take this for a repetition.
-            task.task_execution_id = self.hub.new_id();
+            // Its effect is wanted once more, so the activity must not take this or a further attempt for a repetition.
+            let used = std::mem::replace(&mut task.task_execution_id, self.hub.new_id());
+            record.replace_execution_id(used, &task.task_execution_id);
         }
-        let event = event.clone();
-        if let Some(app) = target_of(&event).cloned() {
-            let request = self.with_context(|context, turn| remote(context, turn, app, &event));
-            self.turn.outgoing.push(request);
-        }
-        let record = &mut self.turn.record;
+        self.unsent.extend(target_of(event).map(|_| number));
         record.withdraw(number);
         record.interruptions.remove(&number);
         record.claims.iter_mut().for_each(|claim| claim.activities.retain(|it| *it != number));
-    }
-
-    /// Starts a child workflow from its beginning, under its old id.
-    fn restart_child(&mut self, number: i32, step: &Step) {
-        let event = self.turn.events[step.position].clone();
-        let app = target_of(&event).unwrap_or(&self.stored.keys.app).clone();
-        let Some(EventType::ChildWorkflowInstanceCreated(child)) = event.event_type else { return };
-        let action = pb::CreateChildWorkflowAction {
-            instance_id: child.instance_id,
-            name: child.name,
-            version: child.version,
-            input: child.input,
-            history_propagation_scope: child.history_propagation_scope,
-            retry_parent_instance_info: child.retry_parent_instance_info,
-        };
-        let router = event.router.unwrap_or_default();
-        self.with_context(|context, turn| {
-            turn.start_child(context, app, number, router, action);
-            // The history and the record have the step already.
-            turn.events.pop();
-            turn.record.children.pop();
-        });
     }
 
     /// Sets a timer again that had not fired at the cut. It gets the time that it had left there, since otherwise the timeout of a
@@ -344,8 +329,7 @@ impl<'a> Edit<'a> {
         let (past, record) = (&self.stored.past, &self.stored.record);
         let stopped_us = match past.events[..past.stored].get(self.plan.cut) {
             Some(turn) if is_turn_start(turn) => time_of(turn),
-            _ if record.has_ended() => record.ended_us,
-            _ => self.now_us,
+            _ => record.halted_us().unwrap_or(self.now_us),
         };
         let event = &mut self.turn.events[step.position];
         let set_us = time_of(event);
@@ -451,10 +435,14 @@ impl<'a> Edit<'a> {
         let is_waiting =
             |number: &&i32| record.activities.contains(number) || record.children.contains(number);
         gaps.extend(before.gaps().iter().filter(is_waiting));
+        let mut unsent = std::mem::take(&mut self.unsent);
+        unsent.extend(before.unsent().iter().filter(is_waiting));
         // Later than the time in the request, so that a repetition is known for one even if the clock has stood still.
         let retried_us = self.now_us.max(retry.if_failed_by_us.unwrap_or(0).saturating_add(1));
         let retries = before.retries().saturating_add(1);
-        record.repair = Some(Box::new(Repair { retries, retried_us, gaps, ..Repair::default() }));
+        let repair = Repair { retries, retried_us, gaps, unsent, ..Repair::default() };
+        record.repair = Some(Box::new(repair));
+        record.forget_backup();
         record.set_state(if record.is_new {
             OrchestrationStatus::Pending
         } else {
@@ -500,11 +488,16 @@ impl<'a> Edit<'a> {
             (None, []) => "its code runs again".to_owned(),
             (None, _) => format!("{:.1000}", steps.join(", ")),
         };
+        let dropped_events = before.repair.as_ref().map_or(0, |repair| repair.dropped_events);
+        let what = match dropped_events {
+            0 => what,
+            count => format!("{what}; {count} events were not kept"),
+        };
         let by = format!("{:.200}", retry.by);
         let error = before.failure.as_ref().map(error_text);
         self.notes.push(Note::Retried { by, what, error }.at(self.now_us));
 
-        let Turn { mut record, mut events, outgoing, .. } = self.turn;
+        let Turn { mut record, mut events, .. } = self.turn;
         if record.is_new {
             // A run has no history before its first turn.
             self.results.append(&mut self.notes);
@@ -516,20 +509,13 @@ impl<'a> Edit<'a> {
         writes.extend(inbox.iter().map(|(key, _)| Write::Delete { key: key.clone() }));
         writes.extend(messages.iter().flat_map(|message| keys.enqueue_writes(message)));
         writes.extend(record_writes(keys, before, record));
-        for Outgoing { app, instance, mut message } in outgoing {
-            if app != keys.app {
-                message.sender.clone_from(&keys.app);
-            }
-            let to = Keys::new(&app, &instance);
-            writes.extend(to.enqueue_writes_in(before.lane(), &message));
-            writes.push(to.notice_write());
-        }
         Reopened {
             keys: keys.clone(),
             condition: *condition,
             writes,
             steps,
             children: self.children,
+            dropped_events,
         }
     }
 }
@@ -573,11 +559,6 @@ fn record_writes(keys: &Keys, before: &Instance, mut record: Instance) -> Vec<Wr
 fn message_for(record: &Instance, event: &HistoryEvent) -> Message {
     let run = if outcome_of(event).is_some() { &*record.run } else { "" };
     Message { first_run: record.first_run.clone(), ..Message::new(event, run) }
-}
-
-/// The app that gets the request for an activity or a child workflow, unless the owner of the instance runs it.
-fn target_of(event: &HistoryEvent) -> Option<&String> {
-    event.router.as_ref()?.target_app_id.as_ref()
 }
 
 fn time_of(event: &HistoryEvent) -> u64 {

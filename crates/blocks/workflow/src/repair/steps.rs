@@ -24,6 +24,8 @@ pub(super) struct Step {
     /// The position of the event that ends it.
     pub(super) outcome: Option<usize>,
     pub(super) has_failed: bool,
+    /// The position of the last further outcome. A child that is retried alone reports each of its ends.
+    pub(super) later_outcome: Option<usize>,
     /// After a failure: the position at which the code has set out to try it again.
     pub(super) retried_at: Option<usize>,
     next_attempt: Option<i32>,
@@ -53,9 +55,11 @@ impl Steps {
         let mut unexplained_timers = Vec::new();
         for (position, event) in events.iter().enumerate() {
             if let Some((number, failure)) = outcome_of(event) {
-                let step = steps.by_number.get_mut(&number);
-                // A result can be delivered twice.
-                let Some(step) = step.filter(|step| step.outcome.is_none()) else { continue };
+                let Some(step) = steps.by_number.get_mut(&number) else { continue };
+                if step.outcome.is_some() {
+                    step.later_outcome = Some(position);
+                    continue;
+                }
                 step.outcome = Some(position);
                 step.has_failed = failure.is_some();
                 let start = &events[step.position];
@@ -91,6 +95,7 @@ impl Steps {
                     began,
                     outcome: None,
                     has_failed: false,
+                    later_outcome: None,
                     retried_at: None,
                     next_attempt: None,
                 };
@@ -223,6 +228,11 @@ pub(super) fn describe(event: &HistoryEvent) -> String {
         _ => "a workflow",
     };
     format!("step {} ({name:.200})", event.event_id)
+}
+
+/// The app that gets the request for an activity or a child workflow, unless the owner of the instance runs it.
+pub(super) fn target_of(event: &HistoryEvent) -> Option<&String> {
+    event.router.as_ref()?.target_app_id.as_ref()
 }
 
 fn kind_of(event: &HistoryEvent) -> Option<Kind> {

@@ -256,6 +256,11 @@ impl Runner {
         if let Some(next) = self.enter_flow().await? {
             return Ok(next);
         }
+        if self.record().is_some_and(|record| !record.unsent().is_empty())
+            && let Some(next) = Box::pin(self.send_requests()).await?
+        {
+            return Ok(next);
+        }
         if let Some(next) = self.decline_activity().await? {
             return Ok(next);
         }

@@ -1,11 +1,12 @@
-//! The runner's part in a [retry](crate::repair): it keeps what arrives for a failed instance, and fills the gaps of a retried one.
+//! The runner's part in a [retry](crate::repair): it keeps what arrives for a failed instance, and sends the requests and fills the gaps of a retried one.
 
 use super::{Next, Runner, load::NewEvent, save::Commit};
 use crate::{
     history::decoded,
-    repair::{history_writes, note::Note, outcome_of},
+    offers::TURN,
+    repair::{history_writes, note::Note, outcome_of, send_again},
     tables::{Batch, Instance, Message, put},
-    turn::{Outgoing, activity_of},
+    turn::{Outgoing, Turn, activity_of},
 };
 use outrigger_keyspace::StoreFault;
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
@@ -17,11 +18,6 @@ const KEPT_EVENTS_MAX: u32 = 1_000;
 const KEPT_BYTES_MAX: u64 = 4 << 20;
 
 impl Runner {
-    /// Whether a retry may want what arrives for `record`. A failed instance of an extension has been undone.
-    pub(super) fn keeps_events(&self, record: &Instance) -> bool {
-        record.has_failed() && self.hub.extension().is_none()
-    }
-
     /// Stores the results that have arrived during the turn in which `run` fails. Otherwise a retry would repeat their activities.
     pub(super) fn store_unseen_results(&self, run: &Instance, commit: &mut Commit) {
         for result in self.results.iter().filter(|result| result.run == run.run) {
@@ -35,7 +31,7 @@ impl Runner {
 
     /// Appends the events and results among `late` to the history of a failed instance, so that they share the history's fate.
     pub(super) fn keep_for_retry(&self, late: &[NewEvent], commit: &mut Commit) {
-        let Some(stored) = self.record().filter(|it| self.keeps_events(it)) else { return };
+        let Some(stored) = self.record().filter(|it| self.hub.keeps_events(it)) else { return };
         let mut record = stored.clone();
         let mut events = Vec::new();
         for new in late.iter().filter(|new| new.is_for(&self.keys.app, stored)) {
@@ -59,6 +55,19 @@ impl Runner {
         if record != *stored {
             commit.record = Some(record);
         }
+    }
+
+    /// Sends the requests of retried steps; `None` while the instance may not run. Only its owner knows whether it has to queue.
+    pub(super) async fn send_requests(&mut self) -> Result<Option<Next>, StoreFault> {
+        let may_send = |record: &&Instance| self.is_owner() && self.may_run(record, TURN);
+        let Some(record) = self.record().filter(may_send).cloned() else { return Ok(None) };
+        if !self.load_events().await? {
+            return Ok(Some(Next::Again));
+        }
+        let Turn { record, outgoing, .. } = self.with_context(|it| send_again(it, record))?;
+        let commit =
+            Commit { record: Some(record), outgoing, is_fenced: true, ..Commit::default() };
+        self.commit(commit).await.map(|_| Some(Next::Again))
     }
 
     /// Puts the outcomes of retried steps where their failures stood; `None` if none has arrived.

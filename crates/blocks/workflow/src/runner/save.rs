@@ -86,7 +86,7 @@ impl Runner {
         let Turn { mut record, events, outgoing, mut timers, cleared, next_run, unawaited } = turn;
         commit.outgoing.extend(outgoing);
         if let Some(run) = unawaited {
-            if self.keeps_events(&record) {
+            if self.hub.keeps_events(&record) {
                 self.store_unseen_results(&run, &mut commit);
             }
             self.detach_activities(*run, &events, &mut commit)?;

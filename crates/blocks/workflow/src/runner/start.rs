@@ -145,8 +145,10 @@ impl Runner {
             self.inherit(start.heritage);
         } else if let Some(request) = self.start_requests.pop_front() {
             let is_repeated = request.receipt.as_ref().is_some_and(Receipt::is_taken);
-            let is_unique =
-                request.is_unique || self.record().is_some_and(|it| self.hub.keeps_id(it));
+            // An instance that has failed since a signal-with-start has looked for it gets the event instead.
+            let wants_event = |it| request.raised.is_some() && self.hub.keeps_events(it);
+            let is_unique = request.is_unique
+                || self.record().is_some_and(|it| self.hub.keeps_id(it) || wants_event(it));
             let allowed = match replaced {
                 _ if !is_free || exists && is_unique || is_repeated => {
                     Err(WorkflowError::Exists(self.keys.instance.clone()))

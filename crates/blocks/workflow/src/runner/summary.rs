@@ -1,8 +1,11 @@
 //! Keeps the [summary](crate::search) in the record of an instance up to date with its turns.
 
 use super::Runner;
-use crate::{history::decoded, tables::Instance};
+use crate::{history::decoded, tables::Instance, turn::failure};
 use outrigger_proto::workflows::HistoryEvent;
+
+/// The type of the error of an instance that waits for an operator.
+const NEEDS_OPERATOR: &str = "NeedsOperator";
 
 impl Runner {
     /// Updates `record` after a turn that has appended `events` to the history, and whose claims are made.
@@ -12,18 +15,29 @@ impl Runner {
             let past = known.iter().flat_map(|it| &it.past);
             Vec::from_iter(past.filter_map(|event| decoded(event).ok()))
         };
+        let rule = self.hub.extension().and_then(|extension| extension.operator_wait);
+        let is_open = !record.has_ended() && !record.is_stalled;
+        let wait = rule.filter(|_| is_open).and_then(|rule| rule(record));
+        if let Some(wait) = &wait {
+            record.failure = Some(failure(NEEDS_OPERATOR, wait.message.clone()));
+            record.repair.get_or_insert_default().paused_us = wait.since_us;
+        }
         if !record.summarize_turn(events) && known.is_some() {
             record.summarize(&history());
         }
         let has_new_error = self.record().is_some_and(|stored| stored.failure != record.failure);
-        if has_new_error && record.failure.is_some() && !record.has_ended() {
+        if let Some(wait) = wait {
+            if has_new_error || record.error().and_then(|error| error.step) != Some(&wait.step) {
+                record.diagnose(&history(), Some(&wait.step));
+            }
+        } else if has_new_error && record.failure.is_some() && !record.has_ended() {
             // A turn that pauses its instance is not stored, so the failure of the step is still among the new events.
             let mut seen = history();
             seen.extend(known.iter().flat_map(|it| &it.start).cloned());
             let new = self.inbox.events.iter().chain(&self.results);
             let new = new.filter(|new| new.is_for(&self.keys.app, record));
             seen.extend(new.map(|new| new.event.clone()));
-            record.diagnose(&seen);
+            record.diagnose(&seen, None);
         }
     }
 }

@@ -75,6 +75,11 @@ impl InstanceError<'_> {
         [self.error_type, self.raised_type]
     }
 
+    /// Whether it comes from a step that is not called `name`.
+    pub(crate) fn blames_other_than(&self, name: &str) -> bool {
+        self.step.is_some_and(|step| step != format!("{name:.NAME_CHARS_MAX$}"))
+    }
+
     /// The first line of its message, without the SDK's wrappers.
     pub(crate) fn headline(&self) -> String {
         let line = unwrapped(self.message).lines().next().unwrap_or_default();
@@ -83,7 +88,7 @@ impl InstanceError<'_> {
 }
 
 impl Instance {
-    /// Its error, if it has failed or is stalled.
+    /// Its error, if it has failed, is stalled, or waits for an operator.
     pub(crate) fn error(&self) -> Option<InstanceError<'_>> {
         match &self.failure {
             Some(failure) => Some(self.error_of(failure)),
@@ -95,14 +100,16 @@ impl Instance {
     fn error_of<'a>(&'a self, failure: &'a TaskFailureDetails) -> InstanceError<'a> {
         let known = self.summary.as_ref().and_then(|summary| summary.diagnosis.as_ref());
         InstanceError {
-            cause: CauseId(known.map_or_else(|| diagnose(self, failure, &[]).cause, |it| it.cause)),
+            cause: CauseId(
+                known.map_or_else(|| diagnose(self, failure, &[], None).cause, |it| it.cause),
+            ),
             error_type: known
                 .and_then(|it| it.error_type.as_deref())
                 .unwrap_or(&failure.error_type),
             raised_type: &failure.error_type,
             step: known.and_then(|it| it.step.as_deref()),
             message: &failure.error_message,
-            at_us: if self.has_ended() { self.ended_us } else { self.updated_us },
+            at_us: self.halted_us().unwrap_or(self.updated_us),
             is_declined: known.is_some_and(|it| it.is_declined),
         }
     }
@@ -127,11 +134,12 @@ impl Instance {
     }
 }
 
-/// Finds the cause of the `failure` of `instance` in its `history`.
+/// Finds the cause of the `failure` of `instance` in its `history`. An extension names the step at which it waits for an operator.
 pub(super) fn diagnose(
     instance: &Instance,
     failure: &TaskFailureDetails,
     history: &[HistoryEvent],
+    waiting_at: Option<&str>,
 ) -> Diagnosis {
     let mut failures = history.iter().rev().filter_map(step_failure);
     // Code that compensates runs other steps before it passes the error on.
@@ -165,26 +173,22 @@ pub(super) fn diagnose(
     };
     let [of_step_print, own_print] =
         [of_step, own].map(|it| it.map(fingerprint).unwrap_or_default());
-    let step = step.map(|(name, _)| name);
+    let step = waiting_at.or(step.map(|(name, _)| name));
+    let is_refusal = is_declined(failure) || passed_on.is_some_and(|(_, it)| is_declined(it));
     let shortened = |name: &str| format!("{name:.NAME_CHARS_MAX$}");
     Diagnosis {
         cause: CauseId::of(&[&instance.name, step.unwrap_or_default(), &of_step_print, &own_print])
             .0,
         step: step.map(shortened),
         error_type: passed_on.map(|(_, details)| shortened(&details.error_type)),
-        is_declined: is_declined(failure) || passed_on.is_some_and(|(_, it)| is_declined(it)),
+        is_declined: is_refusal && waiting_at.is_none(),
     }
 }
 
 /// The event number of the activity or child workflow whose failure `event` reports, and that failure.
 fn step_failure(event: &HistoryEvent) -> Option<(i32, &TaskFailureDetails)> {
-    match event.event_type.as_ref()? {
-        EventType::TaskFailed(it) => Some((it.task_scheduled_id, it.failure_details.as_ref()?)),
-        EventType::ChildWorkflowInstanceFailed(it) => {
-            Some((it.task_scheduled_id, it.failure_details.as_ref()?))
-        }
-        _ => None,
-    }
+    let (number, failure) = repair::outcome_of(event)?;
+    Some((number, failure?))
 }
 
 /// Whether `event` is something that the code of a workflow reacts to.

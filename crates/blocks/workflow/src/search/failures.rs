@@ -70,13 +70,16 @@ impl Workflows {
         &self,
         filter: &Filter,
     ) -> Result<(Vec<FailureGroup>, bool), WorkflowError> {
-        let mut filter = filter.clone();
-        if filter.status.is_empty() {
-            filter.status = WITH_ERRORS.to_vec();
-        }
         let mut groups = Groups::new();
         for engine in self.engines_in_use() {
             engine.0.authorize(Action::Get, Subject::All).await?;
+            let mut filter = filter.clone();
+            if engine.0.extension().is_some() {
+                // One that waits for an operator is running. This condition spares reading those without an error.
+                filter.failed_since.get_or_insert(Wall(0));
+            } else if filter.status.is_empty() {
+                filter.status = WITH_ERRORS.to_vec();
+            }
             let add = |id, instance: Instance| {
                 if let Some((cause, at_us)) = instance.error().map(|it| (it.cause, it.at_us)) {
                     groups.add(cause, at_us, (id, instance));

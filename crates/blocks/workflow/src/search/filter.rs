@@ -65,6 +65,14 @@ pub struct Filter {
     /// Its error comes from the activity, child workflow or saga step with this name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_step: Option<String>,
+    /// Its error is from this time or later.
+    #[serde(with = "timestamp", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub failed_since: Option<Wall>,
+    /// Its error is from before this time.
+    #[serde(with = "timestamp", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub failed_until: Option<Wall>,
     /// Its error has the cause with this id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
@@ -109,15 +117,23 @@ impl Filter {
         })
     }
 
+    /// Whether it has a condition on errors for which the index has no terms.
+    pub(super) fn reads_errors(&self) -> bool {
+        self.error_text.is_some() || self.failed_since.is_some() || self.failed_until.is_some()
+    }
+
     fn matches_error(&self, instance: &Instance) -> bool {
-        let conditions = [&self.error, &self.error_text, &self.failed_step, &self.cause];
-        if conditions.iter().all(|condition| condition.is_none()) {
+        let conditions = [&self.error, &self.failed_step, &self.cause];
+        if conditions.iter().all(|condition| condition.is_none()) && !self.reads_errors() {
             return true;
         }
         let Some(error) = instance.error() else { return false };
         let has_type = |wanted: &str| error.types().iter().any(|it| same_type(it, wanted));
         let has_text = |text: &str| error.message.to_lowercase().contains(&text.to_lowercase());
+        let failed = Wall(error.at_us / 1_000);
         self.error.as_deref().is_none_or(has_type)
+            && self.failed_since.is_none_or(|since| failed >= since)
+            && self.failed_until.is_none_or(|until| failed < until)
             && self.error_text.as_deref().is_none_or(has_text)
             && self.failed_step.as_deref().is_none_or(|step| error.step == Some(step))
             && self.cause.as_deref().is_none_or(|cause| cause == error.cause.to_string())

@@ -1,14 +1,15 @@
 //! Gives existing instances the tags of a new or changed document, in the background.
 
-use super::{BUILDING_SLOT, Filter, terms::hash};
+use super::{BUILDING_SLOT, Filter, Part, terms::hash};
 use crate::{
-    Order, WorkflowError, Workflows,
+    Instance, Order, WorkflowError, Workflows,
     hub::locked,
     purge::commit,
     read,
     tables::{INSTANCES, Keys, RETAGGED, Retagged, put},
+    vault::Lack,
 };
-use outrigger_keyspace::{Level, Tx};
+use outrigger_keyspace::{Level, StoreFault, Tx};
 use outrigger_resources::saga::Options;
 use outrigger_work::until_done;
 use std::time::Duration;
@@ -20,7 +21,105 @@ const DEPLOY_MAX_US: u64 = 60 * 60 * 1_000_000;
 /// The instances that one commit changes.
 const BATCH_ROWS: usize = 64;
 
+/// A run whose tags differ from those that the document derives from its input.
+struct Outdated {
+    keys: Keys,
+    run: String,
+    input: Option<String>,
+}
+
+/// See [`Retagged::rules`].
+fn rules_of(options: &Options) -> u64 {
+    hash(&[&serde_json::to_string(&options.tags).unwrap_or_default()])
+}
+
 impl Workflows {
+    /// Says so if `filter` may miss instances, since they have not been given a tag that it asks for.
+    pub(crate) async fn tag_warning(
+        &self,
+        filter: &Filter,
+    ) -> Result<Option<String>, WorkflowError> {
+        if filter.tags.is_empty() {
+            return Ok(None);
+        }
+        for engine in self.engines_in_use() {
+            let mut documents = locked(&engine.0.options).clone();
+            documents.retain(|name, _| filter.name.as_ref().is_none_or(|wanted| wanted == name));
+            for (name, options) in &documents {
+                let is_derived = |tag: &&String| options.tags.iter().any(|(it, _)| it == *tag);
+                if let Some(tag) = filter.tags.keys().find(is_derived)
+                    && !Box::pin(engine.has_caught_up(name, options)).await?
+                {
+                    return Ok(Some(format!(
+                        "older instances of {name} are still being given the tag {tag}, and may be missed"
+                    )));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the instances of the workflow `name` are known to have the tags of its document.
+    async fn has_caught_up(&self, name: &str, options: &Options) -> Result<bool, WorkflowError> {
+        let progress = self.stored_progress(name, options).await?.unwrap_or_default();
+        if progress.has_caught_up {
+            return Ok(true);
+        }
+        // A new app need not wait for the work in the background.
+        let (batch, next) = self.following(name, &progress).await?;
+        Ok(next.is_none() && self.outdated(options, batch).await?.is_empty())
+    }
+
+    /// `None` if the work has not begun for these tags.
+    async fn stored_progress(
+        &self,
+        name: &str,
+        options: &Options,
+    ) -> Result<Option<Retagged>, StoreFault> {
+        let key = RETAGGED.key(&(self.0.app.clone(), name.to_owned()));
+        let stored = self.0.space.snapshot(Level::Linearizable).await?.get(&key).await?;
+        let stored = stored.map(|it| RETAGGED.decode(it.bytes)).transpose()?;
+        Ok(stored.filter(|it| it.rules == rules_of(options)))
+    }
+
+    /// The next instances to examine.
+    async fn following(&self, name: &str, progress: &Retagged) -> Result<Part, WorkflowError> {
+        let filter = Filter { name: Some(name.to_owned()), ..Filter::default() };
+        let after = (progress.after_us, progress.after_id.clone());
+        self.batch(&filter, Order::Oldest, Some(&after), BATCH_ROWS).await
+    }
+
+    async fn outdated(
+        &self,
+        options: &Options,
+        instances: Vec<(String, Instance)>,
+    ) -> Result<Vec<Outdated>, StoreFault> {
+        let mut outdated = Vec::new();
+        for (id, mut instance) in instances {
+            // Only a missing tag is a reason to download a history.
+            let has_all = options.tags.iter().all(|(tag, _)| instance.tags.contains_key(tag));
+            if instance.is_archived() && has_all {
+                continue;
+            }
+            let keys = Keys::new(&self.0.app, &id);
+            let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
+            let input = match read::input(&*snapshot, &keys).await {
+                // An object that is gone must not hold up all later instances.
+                Err(error) if Lack::of(&error) == Some(Lack::Archive) => {
+                    tracing::warn!(instance = id, %error, "an archived workflow gets no new tags");
+                    continue;
+                }
+                input => input?,
+            };
+            let before = instance.tags.clone();
+            instance.derive_tags(options, input.as_deref());
+            if instance.tags != before {
+                outdated.push(Outdated { keys, run: instance.run, input });
+            }
+        }
+        Ok(outdated)
+    }
+
     /// Never returns.
     pub(super) async fn keep_tags(&self) {
         let world = self.0.world();
@@ -52,44 +151,32 @@ impl Workflows {
             return Ok(false);
         }
         let key = RETAGGED.key(&(hub.app.clone(), name.to_owned()));
-        let stored = hub.space.snapshot(Level::Linearizable).await?.get(&key).await?;
-        let stored = stored.map(|it| RETAGGED.decode(it.bytes)).transpose()?;
-        let rules = hash(&[&serde_json::to_string(&options.tags).unwrap_or_default()]);
-        let mut progress = match stored.clone().filter(|it| it.rules == rules) {
+        let stored = self.stored_progress(name, options).await?;
+        let mut progress = match stored.clone() {
             Some(progress) if progress.is_done => return Ok(false),
             Some(progress) => progress,
-            None => {
-                Retagged { rules, until_us: hub.now_us() + DEPLOY_MAX_US, ..Retagged::default() }
-            }
+            None => Retagged {
+                rules: rules_of(options),
+                until_us: hub.now_us() + DEPLOY_MAX_US,
+                ..Retagged::default()
+            },
         };
 
-        let filter = Filter { name: Some(name.to_owned()), ..Filter::default() };
-        let after = (progress.after_us, std::mem::take(&mut progress.after_id));
-        let (batch, next) = self.batch(&filter, Order::Oldest, Some(&after), BATCH_ROWS).await?;
+        let (batch, next) = self.following(name, &progress).await?;
         let has_more = next.is_some();
         // At the end, the id is dropped: it must not outlast a purge of its instance.
         let last_us = batch.last().map_or(progress.after_us, |(_, it)| it.created_us + 1);
         (progress.after_us, progress.after_id) = next.unwrap_or((last_us, String::new()));
         progress.is_done = !has_more && hub.now_us() >= progress.until_us;
+        progress.has_caught_up |= !has_more;
 
-        let mut changed = Vec::new();
-        // A change of a document is no reason to download the whole archive.
-        for (id, mut instance) in batch.into_iter().filter(|(_, it)| it.archived.is_none()) {
-            let keys = Keys::new(&hub.app, &id);
-            let input =
-                read::input(&*hub.space.snapshot(Level::Linearizable).await?, &keys).await?;
-            let before = instance.tags.clone();
-            instance.derive_tags(options, input.as_deref());
-            if instance.tags != before {
-                changed.push((keys, instance.run, input));
-            }
-        }
+        let changed = self.outdated(options, batch).await?;
         if changed.is_empty() && stored.as_ref() == Some(&progress) {
             return Ok(has_more);
         }
         let body = async |tx: Tx| {
             tx.relaxed();
-            for (keys, run, input) in &changed {
+            for Outdated { keys, run, input } in &changed {
                 let found = tx.get(&INSTANCES, &keys.pair()).await?.map(|(instance, _)| instance);
                 // A later run has derived its tags itself.
                 let Some(mut instance) = found.filter(|it| it.run == *run) else { continue };

@@ -161,12 +161,12 @@ impl Instance {
         {
             summary.apply(history, &HashSet::new());
         }
-        self.diagnose(history);
+        self.diagnose(history, None);
     }
 
     /// Finds the cause of its error, if it has one, among the `events` that its code has seen.
-    pub(crate) fn diagnose(&mut self, events: &[HistoryEvent]) {
-        let diagnosis = self.failure.as_ref().map(|failure| diagnose(self, failure, events));
+    pub(crate) fn diagnose(&mut self, events: &[HistoryEvent], waiting_at: Option<&str>) {
+        let diagnosis = self.failure.as_ref().map(|it| diagnose(self, it, events, waiting_at));
         if let Some(summary) = &mut self.summary {
             summary.diagnosis = diagnosis;
         }

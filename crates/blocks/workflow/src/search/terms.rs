@@ -38,6 +38,11 @@ fn busy() -> u64 {
     hash(&["busy"])
 }
 
+/// For an instance that has an error although it is running, such as a saga that waits for an operator.
+fn running_with_error() -> u64 {
+    hash(&["running with error"])
+}
+
 fn awaited(name: u64) -> u64 {
     xxh3_64_with_seed(&name.to_be_bytes(), hash(&["awaited"]))
 }
@@ -104,6 +109,9 @@ impl Terms {
             }
         }
         terms.push(if is_busy { busy() } else { status(state) });
+        if state == OrchestrationStatus::Running && instance.failure.is_some() {
+            terms.push(running_with_error());
+        }
         match &instance.sealed {
             Some(sealed) => terms.extend(&sealed.terms),
             None => terms.extend(Self::of_payload(instance)),
@@ -184,8 +192,8 @@ impl Filter {
             None if self.waiting_since.is_some() => conditions.push(with_status(&OPEN)),
             None => {}
         }
-        if self.error_text.is_some() {
-            conditions.push(with_status(&WITH_ERRORS));
+        if self.reads_errors() {
+            conditions.push([with_status(&WITH_ERRORS), vec![running_with_error()]].concat());
         }
         conditions.retain(|terms| !terms.is_empty());
         conditions
@@ -193,14 +201,14 @@ impl Filter {
 
     /// Whether every instance that meets the [conditions](Self::conditions) matches.
     pub(super) fn is_decided_by_index(&self) -> bool {
-        !self.concerns_waits() && self.error_text.is_none()
+        !self.concerns_waits() && !self.reads_errors()
     }
 }
 
 /// The statuses of instances that may wait for a step or an event.
 const OPEN: [OrchestrationStatus; 3] =
     [OrchestrationStatus::Running, OrchestrationStatus::Stalled, OrchestrationStatus::Suspended];
-/// The statuses of instances that may have an error.
+/// The statuses of workflows in code that may have an error.
 pub(super) const WITH_ERRORS: [OrchestrationStatus; 3] =
     [OrchestrationStatus::Failed, OrchestrationStatus::Stalled, OrchestrationStatus::Suspended];
 

@@ -51,7 +51,7 @@ pub struct Instance {
     /// The custom status that the workflow's code has set.
     #[prost(string, optional, tag = "12")]
     pub custom_status: Option<String>,
-    /// The workflow's output.
+    /// The workflow's output, unless it is encrypted or in the archive. Read it with [`Instance::whole_output`].
     #[prost(string, optional, tag = "13")]
     pub output: Option<String>,
     /// Why it failed.
@@ -114,7 +114,7 @@ pub struct Instance {
     /// By event number, how often an activity without a result has lost its worker or its process.
     #[prost(btree_map = "int32, uint32", tag = "32")]
     pub interruptions: BTreeMap<i32, u32>,
-    /// For a rerun: the task execution ids of copied activities, by the ids under which the SDK retries them.
+    /// After a rerun or a retry: the task execution ids of activities, by the ids under which the SDK retries them.
     #[prost(btree_map = "string, string", tag = "33")]
     pub execution_ids: BTreeMap<String, String>,
     /// For a rerun: the step whose input was replaced.

@@ -50,4 +50,7 @@ pub(crate) struct Retagged {
     pub(crate) until_us: u64,
     #[prost(bool, tag = "5")]
     pub(crate) is_done: bool,
+    /// Whether the instances that existed at the change have been examined.
+    #[prost(bool, tag = "6")]
+    pub(crate) has_caught_up: bool,
 }

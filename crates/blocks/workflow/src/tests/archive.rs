@@ -238,3 +238,23 @@ async fn a_retry_brings_back_the_history_with_a_late_event_and_the_output_of_a_c
     assert_eq!(histories(&bucket).await, 1);
     assert!(!setup.shows_secret().await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_archived_instance_gets_a_new_tag_and_does_not_hide_that_its_output_has_moved() {
+    let setup = Setup::new();
+    let shop = setup.app_with("shop", archiving(&bucket())).await;
+    setup.repairable(&shop, &Arc::default());
+    // The input is one word, and so is the name of the step and the output.
+    let input = format!(r#"{{"customer":"{}"}}"#, "a".repeat(300));
+    shop.start(start("a", "order", &input)).await.unwrap();
+    setup.pass(ARCHIVED_WITHIN).await;
+    assert!(is_archived(&shop, "a").await);
+    super::search::tags::load_document(&shop);
+    setup.pass(15).await;
+    let mut bare = crate::read::record(shop.space(), "shop", "a").await.unwrap().unwrap();
+    assert!(bare.tags.contains_key("customer"));
+    assert!(bare.whole_output().is_err());
+    let snapshot = shop.space().snapshot(Level::Linearizable).await.unwrap();
+    bare.fetch_details(&*snapshot, &Keys::new("shop", "a")).await.unwrap();
+    assert_eq!(bare.whole_output(), Ok(Some(&*input)));
+}

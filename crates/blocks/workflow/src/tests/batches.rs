@@ -3,7 +3,9 @@
 use super::{
     Setup,
     encryption::{SECRET, keys},
-    end, start,
+    end,
+    repairable::Code,
+    start,
 };
 use crate::{
     Until, Work, WorkflowBlock, WorkflowError, Workflows,
@@ -21,7 +23,10 @@ use outrigger_proto::workflows::{
 };
 use outrigger_resources::{Head, WorkflowAccessPolicy, WorkflowAccessRule};
 use outrigger_server::{quotes::ERASED, recovery::Recovery};
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// More than one page.
 const MANY: u64 = 130;
@@ -335,4 +340,46 @@ async fn the_data_of_a_waiting_batch_is_encrypted_also_by_an_app_without_the_key
     assert!(!setup.shows_secret().await);
     shop.run_batches();
     assert_eq!(end(&shop, "event-0").await.1.unwrap(), "424242424242001");
+}
+
+/// A process that runs batches, with an instance of `order` for each id and script. They have failed, and their code is fixed.
+async fn with_failures(setup: &Setup, scripts: &[(&str, &str)]) -> (Workflows, Arc<Code>) {
+    let shop = setup.app("shop");
+    let code = Arc::<Code>::default();
+    setup.repairable(&shop, &code);
+    setup.repairable(&setup.app_with("pay", keys(Some('a'), None)).await, &code);
+    shop.run_batches();
+    for (id, script) in scripts {
+        shop.start(start(id, "order", script)).await.unwrap();
+        assert_eq!(end(&shop, id).await.0, "Failed");
+    }
+    code.fix();
+    (shop, code)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_cannot_be_read_or_has_lost_events_is_reported() {
+    let setup = Setup::new();
+    let (shop, _) = with_failures(&setup, &[("a", "pay/@bad"), ("b", "bad"), ("c", "bad")]).await;
+    for _ in 0..5 {
+        shop.raise("b", "large", Some("7".repeat(1_000_000))).await.unwrap();
+    }
+    setup.pass(1).await;
+    let id = begin(&shop, named(&shop, Verb::Retry, "order")).await.unwrap();
+    let progress = ended(&shop, &id).await;
+    assert_eq!([progress.done, progress.failed], [1, 2]);
+    assert!(progress.errors[0].message.contains("key-a"), "{progress:?}");
+    assert!(progress.errors[1].message.contains("1 events"), "{progress:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filter_repeats_a_refusal_only_if_it_names_the_error() {
+    let setup = Setup::new();
+    let scripts = [("a", "declined"), ("b", "@declined"), ("c", "bad")];
+    let (shop, code) = with_failures(&setup, &scripts).await;
+    assert_eq!(run(&shop, named(&shop, Verb::Retry, "order")).await, [1, 0, 1]);
+    setup.pass(10).await;
+    assert_eq!(code.names(), "bad bad declined declined");
+    let filter = serde_json::json!({"name": "order", "error": "NonRetryableError"}).to_string();
+    assert_eq!(run(&shop, Plan { filter, ..shop.new_plan(Verb::Retry) }).await, [1, 0, 0]);
 }

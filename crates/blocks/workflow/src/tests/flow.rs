@@ -230,6 +230,26 @@ async fn a_retry_waits_for_a_place_and_its_timeouts_wait_too() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_retry_asks_another_app_only_once_it_has_a_place() {
+    let setup = Setup::new();
+    let workflows = setup.app("shop");
+    configure(&workflows, &[("order", "{concurrency: 1}")]);
+    let code = std::sync::Arc::default();
+    setup.repairable(&workflows, &code);
+    setup.repairable(&setup.app("pay"), &code);
+    workflows.start(start("failed", "order", "pay/bad")).await.unwrap();
+    workflows.start(start("next", "order", "#go")).await.unwrap();
+    assert_eq!(end(&workflows, "failed").await.0, "Failed");
+    code.fix();
+    workflows.retry("failed", Retry::default()).await.unwrap();
+    setup.pass(60).await;
+    assert_eq!(code.names(), "bad");
+    finish(&workflows, "next").await;
+    assert_eq!(end(&workflows, "failed").await.0, "Completed");
+    assert_eq!(code.names(), "bad bad");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_place_lasts_through_new_runs_and_is_shared_with_descendants() {
     let setup = Setup::new();
     let workflows = setup.app("shop");

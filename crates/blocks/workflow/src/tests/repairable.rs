@@ -8,6 +8,7 @@
 //! | `a&b` | several steps at once |
 //! | `a~60` | a step with a timeout in seconds |
 //! | `a!b` | if `a` fails, runs `b`, and then fails with the error of `a` |
+//! | `a*` | `a` under a retry policy without pauses. All attempts ask for one task execution id, and the odd ones fail |
 //! | `a?` | ignores a failure |
 //! | `@a+b`, `app/@a+b` | a child workflow with the script `a b`, and the id `PARENT:NUMBER` |
 //! | `#e` | the event `e` |
@@ -98,10 +99,12 @@ fn whole_history(cache: &mut HashMap<String, Vec<Bytes>>, turn: TurnRequest) -> 
 async fn run(workflows: Workflows, code: Arc<Code>, request: pb::ActivityRequest, token: String) {
     let name = request.name;
     code.ran.lock().unwrap().push((name.clone(), request.task_execution_id));
+    let attempts = code.ran.lock().unwrap().iter().filter(|it| it.0 == name).count();
     let seconds = if name == "slow" { 60 } else { 1 };
     workflows.0.world().sleep(Duration::from_secs(seconds)).await;
     let failure_details = match &*name {
         "declined" => Some(failure("NonRetryableError", "no funds".to_owned())),
+        _ if name.ends_with('*') && attempts % 2 == 1 => Some(failure("Busy", "later".to_owned())),
         _ if name.contains("bad") && !code.is_fixed() => {
             Some(failure("Down", format!("{name} is down")))
         }
@@ -156,6 +159,7 @@ impl Replay<'_> {
             }),
             None => Action::ScheduleTask(pb::ScheduleTaskAction {
                 name: step.to_owned(),
+                task_execution_id: if step.ends_with('*') { step } else { "" }.to_owned(),
                 ..Default::default()
             }),
         };
@@ -227,7 +231,10 @@ impl Replay<'_> {
         let (steps, seconds) = word.split_once('~').unwrap_or((word, ""));
         let steps: Vec<i32> = steps.split('&').map(|step| self.start(step)).collect();
         let timeout = seconds.parse().ok().map(|seconds| self.timer(seconds));
-        self.all(&steps, timeout)
+        match self.all(&steps, timeout) {
+            Err(Stop::Fails(_)) if word.ends_with('*') => self.word(word),
+            other => other,
+        }
     }
 }
 

@@ -1,11 +1,12 @@
 //! Retries in place, and pausing on errors. The scripts are those of [`super::repairable`].
 
-use super::{Setup, repairable::Code, start};
+use super::{Setup, encryption::keys, repairable::Code, start};
 use crate::{
-    Instance, Limit, Limits, Obstacle, Retention, Retried, Retry, RetryError, Until, WorkflowError,
-    Workflows, api::status,
+    Filter, Instance, Limit, Limits, Obstacle, Retention, Retried, Retry, RetryError, Until,
+    WorkflowBlock, WorkflowError, Workflows, api::status,
 };
 use outrigger_resources::{WorkflowAccessPolicy, saga::Options};
+use outrigger_server::recovery::Recovery;
 use std::{sync::Arc, time::Duration};
 
 /// The app `shop` with one worker.
@@ -363,4 +364,99 @@ async fn a_refusal_fails_a_workflow_that_pauses_on_errors() {
     let shop = Shop::pausing();
     shop.start("a declined").await;
     assert_eq!(shop.status("a").await, "FAILED");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_attempt_of_a_chosen_step_has_the_id_with_which_it_had_succeeded() {
+    for attempt in [0, 1] {
+        let shop = Shop::new();
+        shop.start("charge* bad!refund").await;
+        shop.code.fix();
+        shop.retry_from(attempt).await.unwrap();
+        assert_eq!(shop.output().await, "charge* bad");
+        let ran = shop.code.ran.lock().unwrap().clone();
+        let ids = Vec::from_iter(ran.iter().filter(|it| it.0 == "charge*").map(|it| &it.1));
+        assert!(matches!(ids[..], [a, b, c, d] if a == b && b != c && c == d), "{ids:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_parent_gets_the_result_of_a_child_that_it_cannot_read() {
+    for is_purged in [false, true] {
+        let shop = Shop::new();
+        let pay = shop.setup.app_with("pay", keys(Some('a'), None)).await;
+        shop.setup.repairable(&pay, &shop.code);
+        shop.start("pay/@bad").await;
+        shop.code.fix();
+        pay.retry("a:0000", Retry { is_alone: true, ..Retry::default() }).await.unwrap();
+        shop.setup.pass(10).await;
+        let bare = crate::read::record(shop.workflows.space(), "pay", "a:0000").await.unwrap();
+        assert!(bare.unwrap().whole_output().is_err());
+        if is_purged {
+            pay.purge("a:0000", false, false).await.unwrap();
+        }
+        shop.retry("a").await.unwrap();
+        assert_eq!(shop.output().await, "bad");
+        assert_eq!(shop.code.names(), "bad bad");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_counts_as_the_time_of_the_failure() {
+    let shop = Shop::pausing();
+    let earlier = Retry { if_failed_by_us: Some(shop.workflows.0.now_us()), ..Retry::default() };
+    shop.start("bad~30").await;
+    shop.setup.pass(60).await;
+    shop.code.fix();
+    assert_eq!(shop.workflows.retry("a", earlier).await, Err(RetryError::Outdated));
+    // The timeout has the time left that it had then.
+    shop.retry("a").await.unwrap();
+    assert_eq!(shop.output().await, "bad");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_was_failed_in_a_backup_is_retried_only_after_a_confirmation() {
+    let shop = Shop::new();
+    shop.start("@bad").await;
+    WorkflowBlock.suspend(&shop.workflows.0.space).await.unwrap();
+    assert_eq!(shop.retry("a").await, Err(RetryError::Restored));
+    shop.workflows.retry("a", Retry { is_after_restore: true, ..Retry::default() }).await.unwrap();
+    assert_eq!(shop.output().await, "FAILED");
+    shop.code.fix();
+    shop.retry("a").await.unwrap();
+    assert_eq!(shop.output().await, "bad");
+}
+
+#[tokio::test(start_paused = true)]
+async fn signal_with_start_keeps_a_failed_instance_and_its_events() {
+    let shop = Shop::new();
+    shop.start("bad #e #f").await;
+    shop.raise("e", "raised").await;
+    let signal = |name| {
+        shop.workflows.signal_with_start(start("a", name, "other"), "f", Some("signalled".into()))
+    };
+    assert_eq!(signal("refund").await, Err(WorkflowError::Exists("a".to_owned())));
+    signal("order").await.unwrap();
+    assert_eq!(shop.output().await, "FAILED");
+    shop.code.fix();
+    shop.retry("a").await.unwrap();
+    assert_eq!(shop.output().await, "bad raised signalled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_instance_is_found_by_the_time_of_its_failure_or_pause() {
+    for shop in [Shop::new(), Shop::pausing()] {
+        shop.start("#e bad").await;
+        let now = Some(shop.workflows.0.world().wall());
+        shop.raise("e", "go").await;
+        shop.setup.pass(10).await;
+        for (filter, expected) in [
+            (Filter { since: now, ..Filter::default() }, 0),
+            (Filter { failed_since: now, ..Filter::default() }, 1),
+            (Filter { failed_until: now, ..Filter::default() }, 0),
+        ] {
+            assert_eq!(shop.workflows.count(&filter).await.unwrap().instances, expected);
+            assert_eq!(shop.workflows.failures(&filter).await.unwrap().0.len() as u64, expected);
+        }
+    }
 }

@@ -214,6 +214,9 @@ pub(crate) fn stall(
 ) -> Turn {
     (record.is_stalled, record.stall_reason) = (true, stalled.description().to_owned());
     record.failure = crate::repair::pause::error_in(&record.stall_reason);
+    if record.failure.is_some() && record.halted_us().is_none() {
+        record.repair.get_or_insert_default().paused_us = context.now_us;
+    }
     let stalled = unnumbered_event(context.now_us, EventType::ExecutionStalled(stalled));
     Turn::without_worker(context, record, vec![stalled])
 }
@@ -255,7 +258,10 @@ impl Turn {
         (record.is_stalled, record.needs_turn, record.updated_us) = (false, false, context.now_us);
         record.stall_reason.clear();
         record.failure = None;
-        record.repair.iter_mut().for_each(|repair| repair.gaps.clear());
+        if let Some(repair) = &mut record.repair {
+            repair.gaps.clear();
+            repair.paused_us = 0;
+        }
         record.withdraw(TURN);
         if std::mem::take(&mut record.is_new) {
             record.set_state(OrchestrationStatus::Running);

@@ -3,6 +3,7 @@
 
 use crate::{
     history::{call_hash, decoded, step_of},
+    repair::outcome_of,
     tables::Instance,
 };
 use bytes::Bytes;
@@ -15,6 +16,14 @@ impl Instance {
     /// The task execution id of the activity that the SDK knows by the id `given`.
     pub(super) fn execution_id<'a>(&'a self, given: &'a str) -> &'a str {
         self.execution_ids.get(given).map_or(given, String::as_str)
+    }
+
+    /// Has all further attempts of the activity with the task execution id `used` get the id `new`.
+    pub(crate) fn replace_execution_id(&mut self, used: String, new: &str) {
+        for id in self.execution_ids.values_mut().filter(|id| **id == used) {
+            new.clone_into(id);
+        }
+        self.execution_ids.insert(used, new.to_owned());
     }
 
     /// Gives the retry of the step whose input was replaced, if it is among `actions`, that input.
@@ -73,11 +82,7 @@ impl Instance {
 
 /// Whether `event` reports the failure of the activity or child workflow `number`.
 fn has_failed(event: &HistoryEvent, number: i32) -> bool {
-    match &event.event_type {
-        Some(EventType::TaskFailed(it)) => it.task_scheduled_id == number,
-        Some(EventType::ChildWorkflowInstanceFailed(it)) => it.task_scheduled_id == number,
-        _ => false,
-    }
+    outcome_of(event).is_some_and(|(ended, failure)| ended == number && failure.is_some())
 }
 
 /// The execution id of the activity whose failure `event` reports.

@@ -50,7 +50,7 @@ const OBJECT_BYTES_MAX: usize = 256 << 20;
 pub struct Archived {
     #[prost(string, tag = "1")]
     object: String,
-    /// Whether the output and the stack trace have moved too.
+    /// Whether the record lacks its output and its stack trace, which have moved too.
     #[prost(bool, tag = "2")]
     has_details: bool,
 }
@@ -85,6 +85,18 @@ impl Instance {
         self.archived.is_some()
     }
 
+    /// Its output.
+    ///
+    /// # Errors
+    /// If this copy of the record lacks it, since it is encrypted or in the archive. [`Workflows::get`](crate::Workflows::get) fetches it.
+    pub fn whole_output(&self) -> Result<Option<&str>, StoreFault> {
+        Sealed::refuse(self.sealed.as_deref())?;
+        if self.archived.as_ref().is_some_and(|it| it.has_details) {
+            return Err(VaultError::Archive("the output has not been fetched".to_owned()).into());
+        }
+        Ok(self.output.as_deref())
+    }
+
     /// Makes sure that a record from `snapshot` has its output and its whole failure, which may be encrypted or in the archive.
     pub(crate) async fn fetch_details(
         &mut self,
@@ -102,6 +114,7 @@ impl Instance {
         if let Some(failure) = &mut self.failure {
             failure.stack_trace = object.stack_trace;
         }
+        self.archived.iter_mut().for_each(|archived| archived.has_details = false);
         Ok(())
     }
 

@@ -86,6 +86,7 @@ fn fault(error: impl Into<BatchError>) -> Fault {
     let entry = match &error {
         BatchError::NoMatch(_) => &codes::BATCH_NO_MATCH,
         BatchError::TooMany => &codes::BATCH_LIMIT,
+        BatchError::Untagged(_) => &codes::BATCH_UNTAGGED,
         BatchError::NotFound(_) => &codes::BATCH_NOT_FOUND,
         BatchError::Workflow(error) => return operation::fault(&codes::BATCH, error),
     };

@@ -38,10 +38,12 @@ parameters! {
         recursive: Parameter<bool> = "recursive",
         /// For `purge`, with ids or a `status`: with `true`, an instance that has not ended is terminated first.
         force: Parameter<bool> = "force",
-        /// For `retry`, with ids or a `name`: the number of the step to go on from.
+        /// For `retry`, with ids: the number of the step to go on from.
         from: Parameter<u32> = "from",
         /// For `retry`: with `true`, parents are left as they are.
         alone: Parameter<bool> = "alone",
+        /// For `retry`: must be `true` for instances that a restore has brought back as failed.
+        after_restore: Parameter<bool> = "afterRestore",
         /// Instances per second. By default the batch finds a pace that leaves room for other work.
         rate: Parameter<f64> = "rate",
         /// The `asOf` of a count. Instances that were created or have failed since are left alone.
@@ -161,6 +163,7 @@ fn add_action(
     plan.is_forced = switch(&query.force, "force")?;
     plan.from = value(&query.from, "from", "the number of a step")?;
     plan.is_alone = switch(&query.alone, "alone")?;
+    plan.is_after_restore = switch(&query.after_restore, "afterRestore")?;
     let options = [
         ("event", !plan.event.is_empty(), verb == Verb::Raise),
         ("data", body.data.is_some(), verb == Verb::Raise),
@@ -168,6 +171,7 @@ fn add_action(
         ("force", plan.is_forced, verb == Verb::Purge),
         ("from", plan.from.is_some(), verb == Verb::Retry),
         ("alone", plan.is_alone, verb == Verb::Retry),
+        ("afterRestore", plan.is_after_restore, verb == Verb::Retry),
         ("result", body.result.is_some(), verb == Verb::Retry),
     ];
     if let Some((name, ..)) = options.iter().find(|(_, is_given, applies)| *is_given && !applies) {
@@ -188,9 +192,16 @@ fn add_action(
             "force deletes unfinished instances: name them by their ids or status",
         ));
     }
-    let is_about_step = verb == Verb::Retry && (plan.from.is_some() || plan.data.is_some());
-    if is_about_step && !has_ids && filter.name.is_none() {
-        return Err(invalid("from and result are about a step of one workflow: add its name"));
+    if plan.from.is_some() && !has_ids {
+        return Err(invalid(
+            "from needs ids: in the instances of a filter, one number can be different steps",
+        ));
+    }
+    let names_step = filter.name.is_some() && filter.failed_step.is_some();
+    if verb == Verb::Retry && plan.data.is_some() && !has_ids && !names_step {
+        return Err(invalid(
+            "a result is for one step of one workflow: add name and failedStep to the filter",
+        ));
     }
     Ok(())
 }

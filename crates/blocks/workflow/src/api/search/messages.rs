@@ -57,6 +57,9 @@ pub struct WorkflowCount {
     /// Whether all were counted. Counting stops after 20 seconds.
     #[serde(rename = "all")]
     pub is_complete: bool,
+    /// Why instances may be missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The instances that have an error, by cause.
@@ -69,6 +72,9 @@ pub struct WorkflowFailures {
     /// Whether all instances were counted. Counting stops after 20 seconds, and tells up to 1,000 causes apart.
     #[serde(rename = "all")]
     pub is_complete: bool,
+    /// Why instances may be missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The instances whose errors have one cause.

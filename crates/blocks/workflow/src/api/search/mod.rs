@@ -12,7 +12,7 @@ use super::{
     operation::{fault, find, status},
     parameters::AppQuery,
 };
-use crate::{Filter, Instance, Order, search::FailureGroup};
+use crate::{Filter, Instance, Order, Workflows, search::FailureGroup};
 use outrigger_kernel::Wall;
 use outrigger_server::{
     clock::rfc3339,
@@ -64,14 +64,21 @@ async fn list(
             return Err(malformed(&format!("order is id, oldest or newest, not {other:?}")));
         }
     };
-    let (filter, warnings) = query.lenient_filter(&*x.host.world)?;
+    let (filter, mut warnings) = query.lenient_filter(&*x.host.world)?;
     let limit = page.limit.get().and_then(|text| text.parse().ok()).unwrap_or(LIMIT);
     let workflows = find(x.host, page.app_id.get())?;
+    warnings.extend(warnings_for(&workflows, &filter).await?);
     let found = workflows.search(&filter, order, page.after.get(), limit).await;
     let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let workflows =
         found.instances.into_iter().map(|(id, instance)| listed(id, instance)).collect();
     Ok(Json(WorkflowPage { workflows, next: found.next, warnings }))
+}
+
+/// Why a search may miss instances. Ask first: the cause may be over by the end of the search.
+async fn warnings_for(workflows: &Workflows, filter: &Filter) -> Result<Vec<String>, Fault> {
+    let warning = Box::pin(workflows.tag_warning(filter)).await;
+    Ok(Vec::from_iter(warning.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?))
 }
 
 fn time(us: u64) -> String {
@@ -99,9 +106,11 @@ async fn count(
 ) -> Result<Json<WorkflowCount>, Fault> {
     let query = request.query();
     let filter = query.filter(&*x.host.world)?;
-    let count = find(x.host, query.rest.app_id.get())?.count(&filter).await;
+    let workflows = find(x.host, query.rest.app_id.get())?;
+    let warnings = warnings_for(&workflows, &filter).await?;
+    let count = workflows.count(&filter).await;
     let count = count.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
-    Ok(Json(WorkflowCount { count: count.instances, is_complete: count.is_complete }))
+    Ok(Json(WorkflowCount { count: count.instances, is_complete: count.is_complete, warnings }))
 }
 
 async fn failures(
@@ -110,10 +119,12 @@ async fn failures(
 ) -> Result<Json<WorkflowFailures>, Fault> {
     let query = request.query();
     let filter = query.filter(&*x.host.world)?;
-    let found = find(x.host, query.rest.app_id.get())?.failures(&filter).await;
+    let workflows = find(x.host, query.rest.app_id.get())?;
+    let warnings = warnings_for(&workflows, &filter).await?;
+    let found = workflows.failures(&filter).await;
     let (groups, is_complete) = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let groups = groups.iter().filter_map(|group| shown(group, &filter)).collect();
-    Ok(Json(WorkflowFailures { groups, is_complete }))
+    Ok(Json(WorkflowFailures { groups, is_complete, warnings }))
 }
 
 /// A group among the instances that `filter` selects.

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 /// The most tags in a filter.
 const TAGS_MAX: usize = 32;
 /// What an unknown parameter may have been meant to be.
-const NAMES: [&str; 16] = [
+const NAMES: [&str; 18] = [
     "tag.NAME",
     "status",
     "name",
@@ -35,6 +35,8 @@ const NAMES: [&str; 16] = [
     "error",
     "errorText",
     "failedStep",
+    "failedSince",
+    "failedUntil",
     "cause",
     "appID",
     "order",
@@ -67,6 +69,10 @@ parameters! {
         error_text: Parameter = "errorText",
         /// Only instances whose error comes from the step with this name.
         failed_step: Parameter = "failedStep",
+        /// Only instances with an error from this time or later.
+        failed_since: Parameter = "failedSince",
+        /// Only instances with an error from before this time.
+        failed_until: Parameter = "failedUntil",
         /// Only instances whose error has the cause with this id.
         cause: Parameter = "cause",
     }
@@ -127,6 +133,8 @@ impl FilterQuery {
             error: text(&self.error),
             error_text: text(&self.error_text),
             failed_step: text(&self.failed_step),
+            failed_since: time(&self.failed_since)?,
+            failed_until: time(&self.failed_until)?,
             cause: text(&self.cause),
         })
     }
@@ -153,6 +161,8 @@ impl From<&Filter> for FilterQuery {
             error: filter.error.clone().into(),
             error_text: filter.error_text.clone().into(),
             failed_step: filter.failed_step.clone().into(),
+            failed_since: filter.failed_since.map(rfc3339).into(),
+            failed_until: filter.failed_until.map(rfc3339).into(),
             cause: filter.cause.clone().into(),
         }
     }

@@ -30,6 +30,9 @@ pub(super) struct RetryArgs {
     /// Leave its parent as it is.
     #[arg(long)]
     alone: bool,
+    /// Confirm that an instance from a backup was not retried after the backup was taken.
+    #[arg(long)]
+    after_restore: bool,
     #[command(flatten)]
     many: Many,
     #[command(flatten)]
@@ -37,16 +40,24 @@ pub(super) struct RetryArgs {
 }
 
 pub(super) async fn run(args: RetryArgs, context: &Context) -> Outcome {
-    let RetryArgs { ids, from, result, alone, many, client_args } = args;
+    let RetryArgs { ids, from, result, alone, after_restore, many, client_args } = args;
     let result = result.as_deref().map(data).transpose()?.and_then(|given| as_json(&given));
     let Some(id) = many.single(&ids) else {
         let mut options = Options::default();
         options.query.from = from.into();
         options.query.alone = alone.then_some(true).into();
+        options.query.after_restore = after_restore.then_some(true).into();
         options.body.result = result;
         return many.run(Verb::Retry, ids, options, &client_args, context).await;
     };
-    let body = RetryBody { from, result, alone, by: operator(context), ..RetryBody::default() };
+    let body = RetryBody {
+        from,
+        result,
+        alone,
+        after_restore,
+        by: operator(context),
+        ..RetryBody::default()
+    };
     let client = client_args.runtime.client(context)?;
     let retried = RetryWorkflow::call(&client, [COMPONENT, id]).json(&body).send(&what(id)).await?;
     let message = summary(&retried, body.result.is_some());

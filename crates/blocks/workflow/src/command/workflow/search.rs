@@ -36,10 +36,10 @@ pub(super) struct Search {
     /// Only instances with this tag.
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
     pub(super) tags: Vec<(String, String)>,
-    /// Only instances created since this time: a timestamp, or how long ago, such as 2h.
+    /// Only instances created since this time: a timestamp, or how long ago, such as 2h. For `failures`: failed since then.
     #[arg(long, short = 'm', alias = "filter-max-age", value_name = "TIME")]
     pub(super) since: Option<String>,
-    /// Only instances created before this time.
+    /// Only instances created before this time. For `failures`: failed before then.
     #[arg(long, value_name = "TIME")]
     pub(super) until: Option<String>,
     /// Only instances with this custom status.
@@ -60,6 +60,12 @@ pub(super) struct Search {
     /// Only instances whose error comes from this activity, child workflow or saga step.
     #[arg(long, value_name = "NAME")]
     pub(super) failed_step: Option<String>,
+    /// Only instances with an error from this time or later.
+    #[arg(long, value_name = "TIME")]
+    pub(super) failed_since: Option<String>,
+    /// Only instances with an error from before this time.
+    #[arg(long, value_name = "TIME")]
+    pub(super) failed_until: Option<String>,
     /// Only instances whose error has this cause, as `failures` prints it.
     #[arg(long, value_name = "ID")]
     pub(super) cause: Option<String>,
@@ -80,8 +86,18 @@ impl Search {
             error: self.error.clone().into(),
             error_text: self.error_text.clone().into(),
             failed_step: self.failed_step.clone().into(),
+            failed_since: self.failed_since.clone().into(),
+            failed_until: self.failed_until.clone().into(),
             cause: self.cause.clone().into(),
         }
+    }
+
+    /// The same with `--since` and `--until` as times of failure, unless those have flags of their own.
+    fn by_time_of_failure(&self) -> Self {
+        let mut search = self.clone();
+        search.failed_since = search.failed_since.or_else(|| search.since.take());
+        search.failed_until = search.failed_until.or_else(|| search.until.take());
+        search
     }
 
     /// Whether no flag is given.
@@ -96,6 +112,7 @@ impl Search {
         (order, after): (&str, &mut Option<String>),
         limit: usize,
     ) -> Result<Vec<ListedWorkflow>, Failure> {
+        let is_first = after.as_ref().is_none_or(String::is_empty);
         let page = PageQuery {
             order: Some(order.to_owned()).into(),
             limit: Some(limit).into(),
@@ -104,6 +121,9 @@ impl Search {
         };
         let query = Filtered::new(self.conditions(), page);
         let page = ListWorkflows::call(client, []).query(&query).send("workflows").await?;
+        if is_first {
+            warn(&page.warnings);
+        }
         *after = page.next;
         Ok(page.workflows)
     }
@@ -129,6 +149,10 @@ const GROUPS: [Column; 8] = [
     Column("SAMPLE", "sampleID"),
     Column("ERROR", "error"),
 ];
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| output::note(&format!("Warning: {warning}.")));
+}
 
 /// `row` with its error as one line, for a table.
 fn with_error(row: &impl serde::Serialize, error: Option<String>) -> serde_json::Value {
@@ -177,6 +201,7 @@ pub(super) async fn count(
     let query = Filtered::new(search.conditions(), AppQuery::default());
     let counted = CountWorkflows::call(client, []).query(&query).send("workflows").await?;
     output::done(format, &counted.count.to_string(), "count", &counted);
+    warn(&counted.warnings);
     if !counted.is_complete {
         output::note("There was no time to count all instances: select fewer, as with --since.");
     }
@@ -190,7 +215,7 @@ pub(super) async fn failures(
 ) -> Result<(), Failure> {
     let client = &client_args.runtime.client(context)?;
     let format = client_args.output.format();
-    let query = Filtered::new(search.conditions(), AppQuery::default());
+    let query = Filtered::new(search.by_time_of_failure().conditions(), AppQuery::default());
     let found = ListWorkflowFailures::call(client, []).query(&query).send("workflows").await?;
     if format == OutputFormat::Table {
         let rows = found.groups.iter().map(|it| with_error(it, Some(it.error.to_string())));
@@ -198,8 +223,9 @@ pub(super) async fn failures(
     } else {
         output::rows(format, &GROUPS, &found.groups);
     }
+    warn(&found.warnings);
     if !found.is_complete {
-        output::note("Not all failures were counted: select fewer, as with --since.");
+        output::note("Not all failures were counted: select fewer, as with --name.");
     } else if found.groups.is_empty() {
         output::note("No instance that matches has an error.");
     }

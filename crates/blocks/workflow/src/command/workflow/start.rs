@@ -9,6 +9,7 @@ use crate::api::{
 use outrigger_command::{
     Context,
     failure::Failure,
+    output,
     target::{ClientArgs, data},
 };
 use outrigger_server::http::Operation;
@@ -51,7 +52,8 @@ pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failur
     let client = args.client_args.runtime.client(context)?;
     let path = [COMPONENT, args.name.as_str()];
     let what = what(&args.name);
-    let started = if args.raise.is_some() {
+    let format = args.client_args.output.format();
+    if args.raise.is_some() {
         let input = input.and_then(|given| as_json(&given));
         let data = args.data.as_deref().map(data).transpose()?.and_then(|given| as_json(&given));
         let body = SignalBody {
@@ -60,11 +62,15 @@ pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failur
             input: input.as_deref(),
             ..SignalBody::default()
         };
-        SignalWithStartWorkflow::call(&client, path).query(&query).json(&body).send(&what).await?
+        let call = SignalWithStartWorkflow::call(&client, path).query(&query).json(&body);
+        let signalled = call.send(&what).await?;
+        output::done(format, &signalled.id, "instanceID", &signalled);
+        if signalled.waits_for_retry {
+            output::note("The instance has failed. It gets the event when you retry it.");
+        }
     } else {
         let call = StartWorkflow::call(&client, path).query(&query);
-        call.content(input.unwrap_or_default()).send(&what).await?
-    };
-    print_started(args.client_args.output.format(), &started);
+        print_started(format, &call.content(input.unwrap_or_default()).send(&what).await?);
+    }
     Ok(())
 }

@@ -4,7 +4,7 @@ mod backfill;
 mod causes;
 mod index;
 mod queries;
-mod tags;
+pub(super) mod tags;
 
 use super::{Setup, scripted::decoded, start};
 use crate::{Filter, Order, Work, Workflows, tables::TERMS};

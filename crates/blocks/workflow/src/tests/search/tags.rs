@@ -1,7 +1,10 @@
 //! Tags that a document derives from the input.
 
-use super::{Setup, found, run, shop, start};
-use crate::{Rerun, Workflows};
+use super::{Setup, filter, found, run, shop, start};
+use crate::{
+    Rerun, Workflows,
+    batch::{BatchError, Plan, Verb},
+};
 use outrigger_resources::Body;
 use serde_json::json;
 use std::path::Path;
@@ -15,7 +18,7 @@ spec:
   tags: {customer: '${input.customer}', size: '${input.amount > 100 ? \"large\" : \"small\"}'}
 ";
 
-fn load_document(workflows: &Workflows) {
+pub(in crate::tests) fn load_document(workflows: &Workflows) {
     let (resources, _) = outrigger_resources::parse(Path::new("order.yaml"), DOCUMENT.as_bytes());
     let Body::Workflow(workflow) = &resources[0].body else { panic!("{resources:?}") };
     workflows.set_options([("order".to_owned(), workflow.options())]);
@@ -84,4 +87,19 @@ async fn existing_instances_get_the_tags_of_a_new_document_and_go_on() {
     load_document(&shop);
     setup.pass(15).await;
     assert_eq!(of_customer(&shop, "cy").await, "late");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filter_with_a_tag_that_is_still_being_derived_warns_and_starts_no_batch() {
+    let setup = Setup::new();
+    let shop = shop(&setup).await;
+    run(&setup, &shop, "old", json!({"customer": "ann"})).await;
+    load_document(&shop);
+    let of_ann = json!({"tags": {"customer": "ann"}});
+    let purge = || Plan { filter: of_ann.to_string(), ..shop.new_plan(Verb::Purge) };
+    assert!(shop.tag_warning(&filter(of_ann.clone())).await.unwrap().is_some());
+    assert_eq!(shop.tag_warning(&filter(json!({"tags": {"given": "1"}}))).await, Ok(None));
+    assert!(matches!(shop.count_for(&purge()).await, Err(BatchError::Untagged(_))));
+    setup.pass(15).await;
+    assert_eq!(shop.count_for(&purge()).await.unwrap().instances, 1);
 }
