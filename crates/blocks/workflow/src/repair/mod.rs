@@ -168,7 +168,7 @@ impl Instance {
         retried_us.max(self.halted_us().unwrap_or(0))
     }
 
-    /// The failure that Dapr's API shows. Its SDKs would take a saga that waits for an operator for one that has failed.
+    /// The failure that clients are shown. The SDKs would take a saga that waits for an operator for one that has failed.
     pub(crate) fn shown_failure(&self) -> Option<&TaskFailureDetails> {
         self.failure.as_ref().filter(|_| self.has_ended() || self.is_stalled)
     }
