@@ -314,6 +314,28 @@ fn a_rollout_goes_back_before_the_new_version_gets_a_turn() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn an_instance_that_the_old_version_cannot_replay_either_stops_no_rollout() -> Result<()> {
+    let mut shop = Shop::open(&["workflow-removed", "logging"])?;
+    shop.start("workflow-removed", "orphan", &json!({}))?;
+    until_waiting(&shop.node, "orphan");
+    // An earlier deploy has removed its workflow.
+    shop.worker = None;
+    let _old = shop.deploy(&shop.node, "new")?;
+
+    let start = ["rollout", "start", "shop", "v2", "0%:manual"];
+    wait::within(TIMEOUT, "the rollout", || stdout_of(&shop.node, &start).ok());
+    let new = Start::sidecar("shop").flag("--app-version", "v2").data(&shop.node.data).ready()?;
+    let _new = shop.deploy(&new, "new")?;
+    let status = wait::within(TIMEOUT, "the end of the check", || {
+        drop(stdout_of(&shop.node, &["rollout", "promote", "shop"]));
+        let status = shop.node.get("/v1.0-alpha1/rollouts/shop").ok()?.json();
+        (status["phase"] != "waiting" && status["phase"] != "stepping").then_some(status)
+    });
+    assert_eq!(status["phase"], "baking", "{status}");
+    Ok(())
+}
+
 /// `CHECK_INSTANCES=100000` makes it the measurement, for which the binary should be optimised.
 #[test]
 fn many_instances_need_few_replays() -> Result<()> {

@@ -9,6 +9,7 @@ use outrigger_server::{
     calls::presence::unless_on_standby,
     ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
+    recovery::Recovery,
 };
 use outrigger_work::{Drain, RETRY_DELAY};
 use std::{
@@ -103,6 +104,10 @@ impl Block for JobsBlock {
 
     fn drain<'a>(&self, host: &'a Host, grace: Duration) -> BoxFuture<'a, ()> {
         Box::pin(Running::of(host).tasks.finish(&*host.world, grace))
+    }
+
+    fn recovery(&self) -> Option<&'static dyn Recovery> {
+        Some(&Self)
     }
 
     fn repair_times<'a>(

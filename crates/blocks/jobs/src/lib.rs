@@ -13,6 +13,7 @@
 //! | `progress.rs` | what becomes of a job when it is due, and after a call: pure |
 //! | `timetable/` | which times of a schedule are run, also for the schedules of workflows: pure |
 //! | `steering.rs`, `orders.rs` | what pauses, requested runs and backfills make of a job: pure; and storing that |
+//! | `restored.rs` | what a restore takes back of that |
 //! | `claims.rs` | the commits that claim jobs and end claims |
 //! | `runner.rs` | [`Jobs::run`]: owning the jobs while the app is there, and calling it |
 //!
@@ -31,6 +32,7 @@ mod operations;
 mod orders;
 mod progress;
 mod repair;
+mod restored;
 mod runner;
 mod steering;
 mod tables;

@@ -29,6 +29,17 @@ impl Job {
     }
 }
 
+impl Position {
+    /// The time that its run is for.
+    fn time_ms(self) -> Option<u64> {
+        self.run.map(|run| run.due_ms)
+    }
+
+    fn is_retry(&self) -> bool {
+        self.run.is_some_and(|run| run.failures > 0)
+    }
+}
+
 impl Steering {
     /// How late a call may be, if the job has a window for that.
     pub(crate) fn window(&self) -> Option<Duration> {
@@ -114,30 +125,37 @@ impl Steering {
         if job.claim.is_some() || *self == Self::default() {
             return Some(job);
         }
-        let requested_ms = self.controls.requested_ms;
-        let backfill_ms = self.controls.backfill_time().map(|time| time.0);
-        let extra_ms = self.extra_of(&job);
-        if extra_ms.is_some() && [requested_ms, backfill_ms].contains(&extra_ms) {
-            // The extra call waits for its turn, or for a retry.
-            return Some(job);
-        }
+        let postponed = self.postponed.take();
+        let begun = self.extra_of(&job).map(|_| job.position()).or(postponed);
         if let Some(own) = self.parked_of(&job) {
             job = job.at(own);
         }
         let is_paused = self.controls.paused().is_some();
         if !is_paused {
             job = self.pass_over(job, now)?;
+        } else if let Some(failed) = begun.filter(Position::is_retry) {
+            // Held like other retries, it would stand in the way of the next request.
+            self.controls.requested_ms.take_if(|time_ms| failed.time_ms() == Some(*time_ms));
         }
-        // The job's own times come before those of a backfill.
-        let is_due = !is_paused && job.next_ms <= now.0;
-        self.extra_ms = requested_ms.or(backfill_ms.filter(|_| !is_due));
-        let position = match self.extra_ms {
-            Some(due_ms) => {
-                let run = Run { due_ms, started_ms: now.0, failures: 0 };
-                Some(Position { next_ms: now.0, run: Some(run) })
+        let requested_ms = self.controls.requested_ms;
+        let wanted_ms = requested_ms.or(self.controls.backfill_time().map(|time| time.0));
+        let extra = wanted_ms.map(|due_ms| {
+            let run = Some(Run { due_ms, started_ms: now.0, failures: 0 });
+            let begun = begun.filter(|it| it.time_ms() == Some(due_ms));
+            begun.unwrap_or(Position { next_ms: now.0, run })
+        });
+        // The job's own times come before those of a backfill, and before retries.
+        let goes_first = |extra: &Position| {
+            if extra.is_retry() {
+                !is_paused && extra.next_ms.max(now.0) < job.next_ms
+            } else {
+                is_paused || requested_ms.is_some() || now.0 < job.next_ms
             }
-            None => is_paused.then(|| job.paused_position()),
         };
+        self.postponed = extra.filter(|extra| extra.is_retry() && !goes_first(extra));
+        let extra = extra.filter(goes_first);
+        self.extra_ms = extra.and_then(Position::time_ms);
+        let position = extra.or_else(|| is_paused.then(|| job.paused_position()));
         self.parked = position.map(|_| job.position());
         let position = position.unwrap_or_else(|| job.position());
         Some(job.at(position))

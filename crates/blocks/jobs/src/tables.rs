@@ -171,6 +171,9 @@ pub(crate) struct Steering {
     /// The time that the extra call is for.
     #[prost(uint64, optional, tag = "4")]
     pub(crate) extra_ms: Option<u64>,
+    /// The retry of an extra call, while it waits for the job's own time or for the end of a pause.
+    #[prost(message, optional, tag = "5")]
+    pub(crate) postponed: Option<Position>,
 }
 
 /// The fields of a [`Job`] that say what it does next.

@@ -1,11 +1,9 @@
 //! `outrigger rollout`.
 
 use crate::api::{
-    http::{
-        AbortRollout, ForgetRollout, GetRollout, ListRollouts, PromoteRollout, StartQuery,
-        StartRollout,
-    },
+    http::{AbortRollout, ForgetRollout, GetRollout, ListRollouts, PromoteRollout},
     messages::{NewRollout, Phase, RolloutStatus},
+    start::{StartQuery, StartRollout},
 };
 use outrigger_command::{
     Commands, Context, Outcome,

@@ -6,6 +6,7 @@
 //! | `0x1101` | the same, an instance | [`Report`]; deleted when its round ends |
 
 use outrigger_keyspace::Table;
+use outrigger_workflow::check::Suspect;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -99,6 +100,12 @@ pub(crate) struct Rollout {
     pub(crate) workflows_checked_round: u64,
     #[prost(bool, tag = "24")]
     pub(crate) skips_workflow_check: bool,
+    /// The instances that the new version cannot replay, until the old version has tried them.
+    #[prost(message, repeated, tag = "25")]
+    pub(crate) suspects: Vec<Suspect>,
+    /// The hashes of the instances that the old version cannot replay either.
+    #[prost(fixed64, repeated, tag = "26")]
+    pub(crate) excused: Vec<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]

@@ -45,6 +45,8 @@ impl Block for SagasBlock {
         host.part().get_or_init(|| Store(space.clone()));
         if let Some(workflows) = Workflows::of(host) {
             let _engine = workflows.extension(EXTENSION);
+            // Each reload adds those of its documents.
+            workflows.add_first_names([]);
         }
     }
 

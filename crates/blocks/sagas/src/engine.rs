@@ -295,8 +295,8 @@ impl Sagas {
     /// When the store fails.
     pub async fn reply(&self, id: &str, key: &str, event: &Json) -> Result<(), WorkflowError> {
         let engine = self.0.workflows.extension(EXTENSION);
-        let found = engine.get(id, Until::Now, false).await?;
-        if found.is_some_and(|it| key.split(':').next() == Some(&it.instance.run)) {
+        let found = engine.outline(id, Until::Now).await?;
+        if found.is_some_and(|it| key.split(':').next() == Some(&it.run)) {
             engine.raise(id, &reply_name(key), Some(event.to_string())).await?;
         }
         Ok(())

@@ -1,15 +1,34 @@
-//! The rulings of an operator on sagas that a restore has [stopped](outrigger_workflow::restored).
+//! The rulings of an operator on sagas that a restore has [stopped](outrigger_workflow::restored), and what a restore
+//! does to schedules.
 
-use crate::{EXTENSION, SagasBlock, engine::stored_definition, facts::Facts, walk::decide};
+use crate::{
+    EXTENSION, SagasBlock,
+    engine::stored_definition,
+    facts::Facts,
+    tables::{LEDGERS, Ledger},
+    walk::decide,
+};
+use outrigger_jobs::timetable::Order;
 use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::Space;
+use outrigger_keyspace::{Space, StoreFault, Tx};
 use outrigger_server::{
     FromStore,
     recovery::{Recovery, Ruling, RulingError, Unfinished},
 };
+use outrigger_work::rewrite;
 use outrigger_workflow::{Workflows, restored};
 
 impl Recovery for SagasBlock {
+    /// The block of workflows stops the sagas themselves.
+    fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
+        let restore = |tx: &Tx, key: &(String, String, String), mut ledger: Ledger| {
+            if ledger.obey(&Order::Restore, space.world().wall()).is_ok() {
+                tx.put(&LEDGERS, key, &ledger, None);
+            }
+        };
+        Box::pin(async move { rewrite(space, &LEDGERS, |_| true, restore).await.map(drop) })
+    }
+
     fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
         Box::pin(restored::unfinished_of(space, Some(EXTENSION), max))
     }

@@ -1,8 +1,11 @@
-//! Released names that speak of one [`Extension`], or of the first filters of a list.
+//! Released names that speak of one [`Extension`], or of the first parameters of a route.
 
 use crate::{
     Extension, Instance, WorkflowError, Workflows,
-    api::{parameters::SearchQuery, search},
+    api::{
+        parameters::{SearchQuery, StartQuery},
+        search, start,
+    },
 };
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
@@ -27,6 +30,21 @@ impl Operation for ListWorkflows {
     type Query = SearchQuery;
     type Json<'a> = <search::ListWorkflows as Operation>::Json<'a>;
     type Answer = <search::ListWorkflows as Operation>::Answer;
+}
+
+/// The route [`start::StartWorkflow`], for clients that send a [`StartQuery`].
+#[derive(Debug)]
+pub struct StartWorkflow;
+
+impl Operation for StartWorkflow {
+    const ROUTE: Route = start::StartWorkflow::ROUTE;
+    const DESCRIPTION: &'static str = start::StartWorkflow::DESCRIPTION;
+    const HEADERS: &'static [&'static str] = start::StartWorkflow::HEADERS;
+    const MEDIA_TYPE: &'static str = start::StartWorkflow::MEDIA_TYPE;
+    type Path<T: Default> = [T; 2];
+    type Query = StartQuery;
+    type Json<'a> = <start::StartWorkflow as Operation>::Json<'a>;
+    type Answer = <start::StartWorkflow as Operation>::Answer;
 }
 
 impl Workflows {

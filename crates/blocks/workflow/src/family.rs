@@ -10,6 +10,7 @@ use crate::{
     hub::Workflows,
     read::current_record,
     tables::{Child, EARLIER_CHILDREN, Instance, Keys, Origin, put},
+    vault::Lack,
 };
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -46,6 +47,11 @@ impl Origin {
 }
 
 impl Instance {
+    /// Whether its children can be found without its history. A retry starts children without listing them.
+    pub(crate) fn has_all_children_listed(&self) -> bool {
+        self.lists_children && self.retries() == 0
+    }
+
     /// Where this instance of `app` was started, if it is a child workflow.
     pub(crate) fn origin(&self, app: &str) -> Option<Origin> {
         self.parent.as_ref().map(|parent| Origin::of(parent, app))
@@ -91,9 +97,18 @@ pub(crate) async fn requested(
     if record.is_archived() {
         return Ok(children);
     }
-    let add = |event| children.extend(requested_by(keys, &record.run, &event));
-    history::for_each(snapshot, keys, add).await?;
-    Ok(children)
+    let identity = |(origin, child): &(Origin, Child)| (origin.key(), child.instance.clone());
+    let listed: HashSet<_> = children.iter().map(identity).collect();
+    let add = |event| {
+        let child = requested_by(keys, &record.run, &event);
+        children.extend(child.filter(|child| !listed.contains(&identity(child))));
+    };
+    match history::for_each(snapshot, keys, add).await {
+        Err(fault) if Lack::of(&fault) != Some(Lack::Key) || !record.has_all_children_listed() => {
+            Err(fault)
+        }
+        _ => Ok(children),
+    }
 }
 
 /// The writes with which the parent of `record`, an instance that is being replaced or purged, adopts its children, so that they

@@ -10,7 +10,7 @@ use crate::{
     flow::Flows,
     limits::{Limits, PermitSession},
     namespace,
-    options::OptionsByName,
+    options::{Documents, OptionsByName},
     ownership::{self, Ownership},
     runner::{Runner, Signal},
     tables::{Instance, slot_of},
@@ -78,6 +78,8 @@ pub(crate) struct Hub {
     pub(crate) extended: Extended,
     pub(crate) destinations: Mutex<BTreeMap<String, Destination>>,
     pub(crate) options: Mutex<OptionsByName>,
+    /// What `options` follows from. Only the first engine of an app has it.
+    pub(crate) documents: Mutex<Documents>,
 }
 
 /// Receives the outcomes of workflows and activities, for metrics and traces.
@@ -176,6 +178,7 @@ impl Workflows {
             extended: Extended::default(),
             destinations: Mutex::default(),
             options: Mutex::default(),
+            documents: Mutex::default(),
             space,
         }))
     }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use outrigger_keyspace::{Direction, KeyRange, Level, Record, Snapshot, Space, StoreFault};
 use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
 use prost::Message as _;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// How long a client waits for an instance that does not exist, since its start may be in progress.
 const MISSING_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -88,6 +88,29 @@ impl Workflows {
         until: Until,
         with_input: bool,
     ) -> Result<Option<Found>, WorkflowError> {
+        let Some((mut instance, snapshot)) = self.read_when(id, until).await? else {
+            return Ok(None);
+        };
+        let keys = Keys::new(&self.0.app, id);
+        instance.fetch_details(&*snapshot, &keys).await?;
+        let input = if with_input { input(&*snapshot, &keys).await? } else { None };
+        Ok(Some(Found { instance, input }))
+    }
+
+    /// Like [`Workflows::get`], but needs neither the archive nor a key. The output and the details of a failure may be missing.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn outline(&self, id: &str, until: Until) -> Result<Option<Instance>, WorkflowError> {
+        Ok(self.read_when(id, until).await?.map(|(instance, _)| instance))
+    }
+
+    /// The record of an instance once `until` holds, and the snapshot that it is from.
+    async fn read_when(
+        &self,
+        id: &str,
+        until: Until,
+    ) -> Result<Option<(Instance, Arc<dyn Snapshot>)>, WorkflowError> {
         let space = &self.0.space;
         let keys = Keys::new(&self.0.app, id);
         // In most cases the instance is running already.
@@ -100,11 +123,7 @@ impl Workflows {
             self.0.authorize_for(Action::Get, found.as_ref()).await?;
             let status = found.as_ref().map(Instance::status);
             match found {
-                Some(mut instance) if until.is_met(&instance) => {
-                    instance.fetch_details(&*snapshot, &keys).await?;
-                    let input = if with_input { input(&*snapshot, &keys).await? } else { None };
-                    return Ok(Some(Found { instance, input }));
-                }
+                Some(instance) if until.is_met(&instance) => return Ok(Some((instance, snapshot))),
                 None if !may_appear => return Ok(None),
                 _ => {}
             }

@@ -54,13 +54,14 @@ impl Workflows {
         let source = snapshot.get(&Keys::new(&hub.app, &rerun.of).record).await?;
         let source = source.map(|value| INSTANCES.decode(value.bytes)).transpose()?;
         hub.authorize_for(Action::Rerun, source.as_ref()).await?;
-        let source = source.ok_or_else(|| WorkflowError::NotFound(rerun.of.clone()))?;
+        let mut source = source.ok_or_else(|| WorkflowError::NotFound(rerun.of.clone()))?;
         if !source.has_ended() {
             return Err(WorkflowError::NotEnded(rerun.of));
         }
         let events = history::encoded(&*snapshot, &Keys::new(&hub.app, &rerun.of)).await?;
         let events = events.into_iter().map(HistoryEvent::decode).collect::<Result<Vec<_>, _>>();
         let events = events.map_err(|_| StoreFault::from(Corrupt("not an event of a workflow")))?;
+        hub.derive_key(&hub.app, &mut source, &events).await?;
         let run = hub.new_id();
         let context = TurnContext {
             app: &hub.app,

@@ -87,7 +87,7 @@ impl Workflows {
                 let is_free = !start.is_unique && !hub.keeps_id(&record);
                 return if is_free { Ok(false) } else { Err(taken()) };
             }
-            if record.name != start.name {
+            if !hub.is_same_workflow(&record.name, &start.name) {
                 return Err(taken());
             }
             if let Some(receipt) = receipt

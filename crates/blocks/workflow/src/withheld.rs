@@ -4,6 +4,7 @@
 //! puts them back or drops them.
 
 use crate::{
+    extension::owner_of,
     history::decoded,
     read::current_record,
     tables::{INBOX, INSTANCES, Keys, Message, Origin, WITHHELD, Withheld, put},
@@ -82,7 +83,18 @@ pub(crate) async fn release(space: &Space, requester: &Keys) -> Result<(), Store
         .map(drop)
 }
 
-/// The write that drops them instead.
+/// How many messages to `app` are withheld.
+pub(crate) async fn count(space: &Space, app: &str) -> Result<u64, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let mut rows = Scan::new(&*snapshot, &WITHHELD, WITHHELD.range(&()));
+    let mut count = 0;
+    while let Some(row) = rows.next().await? {
+        count += u64::from(owner_of(&row.value.app) == app);
+    }
+    Ok(count)
+}
+
+/// The write that drops the requests of an instance.
 pub(crate) fn deletion(requester: &Keys) -> Write {
     Write::DeleteRange { range: WITHHELD.range(&requester.pair()) }
 }

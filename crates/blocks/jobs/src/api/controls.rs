@@ -81,7 +81,7 @@ pub struct SkippedTimes {
     /// Their number. Absent if they were too many to count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
-    /// `paused`, `overlap`, or `missed` if it was too late for them.
+    /// `paused`, `overlap`, `restored`, or `missed` if it was too late for them.
     pub reason: String,
 }
 
@@ -125,6 +125,7 @@ fn skipped_times(skipped: &Skipped) -> SkippedTimes {
         SkipReason::Missed => "missed",
         SkipReason::Paused => "paused",
         SkipReason::Overlap => "overlap",
+        SkipReason::Restored => "restored",
     };
     SkippedTimes {
         since: shown_time(Wall(skipped.first_ms)),

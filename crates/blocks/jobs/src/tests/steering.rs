@@ -2,11 +2,12 @@
 
 use super::{Setup, every};
 use crate::{
-    Missed, NewJob,
+    FailurePolicy, JobsBlock, Missed, NewJob,
     tables::Steering,
     timetable::{Backfill, Order, SkipReason},
 };
 use outrigger_kernel::World;
+use outrigger_server::recovery::Recovery;
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 impl Setup {
@@ -104,4 +105,51 @@ async fn a_paused_job_still_expires() {
     setup.pass(40).await;
     assert_eq!((setup.times().len(), setup.count().await), (0, 0));
     assert!(setup.jobs.steerings("").await.unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_extra_call_yields_to_the_jobs_own_times_and_to_a_pause() {
+    let setup = Setup::new();
+    setup.pass(61).await;
+    let _process = setup.process();
+    let text = "TZ=UTC 0 * * * * *";
+    let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 25_000 });
+    setup.add("a", NewJob { failure_policy, ..every(text) }).await;
+    *setup.app.fails.lock().unwrap() = (usize::MAX, false);
+    let range = setup.time(60).unwrap()..=setup.time(60).unwrap();
+    setup.order(Order::Backfill(Backfill::plan(text, *range.end(), &range, 1).unwrap())).await;
+    setup.pass(64).await;
+    assert_eq!(setup.times(), [60, 60, 60, 120]);
+
+    setup.order(Order::Pause(String::new())).await;
+    setup.order(Order::Run).await;
+    setup.pass(200).await;
+    assert_eq!(setup.times(), [125, 60]);
+    assert_eq!(setup.steering().await.controls.requested_ms, None);
+
+    *setup.app.fails.lock().unwrap() = (0, false);
+    setup.order(Order::Resume).await;
+    setup.pass(5).await;
+    assert_eq!(setup.times(), [120, 60]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_repeats_no_backfill_no_requested_run_and_no_window() {
+    let setup = Setup::new();
+    setup.pass(130).await;
+    let text = "TZ=UTC 0 * * * * *";
+    let job = NewJob { missed: Some(Missed::All), ..every(text) };
+    let window = Some(Duration::from_hours(1));
+    setup.jobs.add_within(setup.app.world.wall(), "a", (job, window), false).await.unwrap();
+    let range = setup.time(60).unwrap()..=setup.time(120).unwrap();
+    setup.order(Order::Backfill(Backfill::plan(text, *range.end(), &range, 1).unwrap())).await;
+    setup.order(Order::Run).await;
+    setup.pass(120).await;
+
+    JobsBlock.suspend(&setup.jobs.space).await.unwrap();
+    let _process = setup.process();
+    setup.pass(60).await;
+    assert_eq!(setup.times(), [300]);
+    let skipped = setup.steering().await.controls.skipped;
+    assert_eq!((skipped[0].count, skipped[0].reason()), (Some(2), SkipReason::Restored));
 }

@@ -86,6 +86,8 @@ pub enum Order {
     Backfill(Backfill),
     /// To run no more times of the backfill.
     CancelBackfill,
+    /// To repeat nothing that may have run after the backup from which the store was just restored.
+    Restore,
 }
 
 /// Why an [`Order`] is refused. Nothing has changed.
@@ -119,6 +121,9 @@ pub struct Controls {
     /// The latest ranges of times that were not run, the oldest first.
     #[prost(message, repeated, tag = "4")]
     pub skipped: Vec<Skipped>,
+    /// When the store was last restored. A window for catching up does not reach back further.
+    #[prost(uint64, optional, tag = "5")]
+    pub restored_ms: Option<u64>,
 }
 
 /// A period whose times are skipped.
@@ -165,6 +170,8 @@ pub enum SkipReason {
     Paused = 1,
     /// Another run was in its way.
     Overlap = 2,
+    /// It may have been run after the backup that was restored.
+    Restored = 3,
 }
 
 impl Controls {
@@ -212,12 +219,17 @@ impl Controls {
                     backfill.next_ms = None;
                 }
             }
+            Order::Restore => {
+                self.obey(&Order::CancelBackfill, now)?;
+                self.requested_ms = None;
+                self.restored_ms = Some(now.0);
+            }
         }
         Ok(())
     }
 
     /// The first time from `next` on that is to run, which may be after `now`; `None` if the schedule has no more. The times
-    /// before it fall into a pause or are too late, and are recorded as skipped.
+    /// before it fall into a pause, precede a restore or are too late, and are recorded as skipped.
     pub fn first_to_run(
         &mut self,
         schedule: &Schedule,
@@ -229,6 +241,10 @@ impl Controls {
         while next <= now && !schedule.has_no_pause() {
             let (reason, last) = if let Some(end) = self.end_of_pause_at(next) {
                 (SkipReason::Paused, end.min(now))
+            } else if let (CatchUp::Within(_), Some(restored_ms)) = (catch_up, self.restored_ms)
+                && next.0 <= restored_ms
+            {
+                (SkipReason::Restored, Wall(restored_ms).min(now))
             } else if let Some(latest) = catch_up.too_late(next, now) {
                 (SkipReason::Missed, latest)
             } else {
@@ -262,6 +278,18 @@ impl Controls {
             skipped.first_ms = earlier.first_ms;
             skipped.count = earlier.count.zip(count).map(|(earlier, new)| earlier + new);
         }
+        self.remember(skipped);
+    }
+
+    /// Records that these times, the oldest first, are not run.
+    pub fn skip_each(&mut self, times_ms: &[u64], reason: SkipReason) {
+        if let (Some(&first_ms), Some(&last_ms)) = (times_ms.first(), times_ms.last()) {
+            let count = Some(times_ms.len() as u64);
+            self.remember(Skipped { first_ms, last_ms, count, reason: reason.into() });
+        }
+    }
+
+    fn remember(&mut self, skipped: Skipped) {
         self.skipped.push(skipped);
         if self.skipped.len() > SKIPS_KEPT {
             self.skipped.remove(0);

@@ -20,11 +20,11 @@ use outrigger_server::{
     clock::{lifetime, rfc3339},
     errors::{Fault, malformed},
     http::{
-        Exchange, Request,
+        Exchange, Operation, Request,
         answer::{Empty, Json},
-        query::Parameter,
+        route::Route,
     },
-    parameters, routes,
+    routes,
 };
 use std::collections::BTreeSet;
 
@@ -33,13 +33,6 @@ const STEPS_MAX: usize = 20;
 const TIME_MAX_MS: u64 = 366 * 24 * 3_600 * 1_000;
 
 routes! {
-    /// Starts the rollout of a version, before its instances are deployed. A repeat returns the one that runs.
-    StartRollout: Admin POST ALPHA1 "rollouts/{app}" {
-        query: StartQuery,
-        json: NewRollout,
-        answer: Json<RolloutStatus>,
-        handler: start,
-    }
     /// Returns the latest rollout of an app.
     GetRollout: Read GET ALPHA1 "rollouts/{app}" {
         console: Read,
@@ -71,12 +64,19 @@ routes! {
     }
 }
 
-parameters! {
-    /// How a rollout is started.
-    StartQuery {
-        /// With `true`, the new version need not replay the open workflows.
-        skip_workflow_check: Parameter<bool> = "skipWorkflowCheck",
-    }
+/// The route [`super::start::StartRollout`], for clients that send no query.
+#[derive(Debug)]
+pub struct StartRollout;
+
+impl Operation for StartRollout {
+    const ROUTE: Route = super::start::StartRollout::ROUTE;
+    const DESCRIPTION: &'static str = super::start::StartRollout::DESCRIPTION;
+    const HEADERS: &'static [&'static str] = &[];
+    const MEDIA_TYPE: &'static str = super::start::StartRollout::MEDIA_TYPE;
+    type Path<T: Default> = [T; 1];
+    type Query = ();
+    type Json<'a> = NewRollout;
+    type Answer = Json<RolloutStatus>;
 }
 
 fn named(x: &Exchange<'_>, name: &str) -> Result<App, Fault> {
@@ -244,9 +244,9 @@ fn repeats(plan: &Rollout, running: &Rollout) -> bool {
         && (plan.slo.is_none() || plan.slo == running.slo)
 }
 
-async fn start(
+pub(super) async fn start(
     x: &Exchange<'_>,
-    request: Request<'_, StartRollout>,
+    request: Request<'_, super::start::StartRollout>,
 ) -> Result<Json<RolloutStatus>, Fault> {
     let app = named(x, &request.path()?[0])?;
     let skips_workflow_check = request.query().skip_workflow_check.get() == Some("true");

@@ -3,5 +3,7 @@
 pub(crate) mod codes;
 pub mod http;
 pub mod messages;
+pub mod start;
 
-pub(crate) static ROUTES: &[&[outrigger_server::http::route::Route]] = &[http::ROUTES];
+pub(crate) static ROUTES: &[&[outrigger_server::http::route::Route]] =
+    &[start::ROUTES, http::ROUTES];

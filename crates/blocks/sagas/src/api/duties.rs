@@ -245,6 +245,10 @@ async fn record_names(host: Arc<Host>, space: Space) {
             );
         }
     }
+    if let Some(workflows) = Workflows::of(&host) {
+        let entries = recorded.entries.iter();
+        workflows.add_first_names(entries.map(|(name, it)| (name.clone(), it.first_name.clone())));
+    }
     if let Some(duties) = Duties::of(&host) {
         duties.names.send_modify(|names| names.entries.extend(recorded.entries));
     }

@@ -13,7 +13,7 @@
 mod tests;
 
 use crate::tables::{Launch, Ledger};
-use outrigger_jobs::timetable::{CatchUp, SkipReason, to_the_second};
+use outrigger_jobs::timetable::{CatchUp, Order, OrderError, SkipReason, to_the_second};
 use outrigger_kernel::Wall;
 use outrigger_resources::{
     saga::{Overlap, SchedulePolicy},
@@ -52,8 +52,32 @@ impl Ledger {
         match self.starting.take_if(|launch| launch.time_ms == time.0) {
             Some(launch) if launch.is_backfill => self.backfilling_ms.push(launch.time_ms),
             Some(launch) => self.last_ms = Some(launch.time_ms),
+            // A pause has put it back while it was being started.
+            None if self.waiting_ms.first() == Some(&time.0) => {
+                self.last_ms = Some(self.waiting_ms.remove(0));
+            }
             None => {}
         }
+    }
+
+    /// Carries out `order`, also for the times that wait and for a start that has not succeeded yet.
+    pub(crate) fn obey(&mut self, order: &Order, now: Wall) -> Result<(), OrderError> {
+        self.controls.obey(order, now)?;
+        if matches!(order, Order::Pause(_))
+            && let Some(launch) = self.starting.take_if(|launch| !launch.is_backfill)
+        {
+            self.waiting_ms.insert(0, launch.time_ms);
+        }
+        if matches!(order, Order::CancelBackfill | Order::Restore)
+            && let Some(launch) = self.starting.take_if(|launch| launch.is_backfill)
+        {
+            // The start may be in flight. If no instance comes of it, the time is forgotten.
+            self.backfilling_ms.push(launch.time_ms);
+        }
+        if matches!(order, Order::Restore) {
+            self.controls.skip_each(&std::mem::take(&mut self.waiting_ms), SkipReason::Restored);
+        }
+        Ok(())
     }
 
     /// Takes in the times from `next` on that are due. Returns the first that is not taken; `None` if the schedule has no more.

@@ -30,7 +30,7 @@ impl Model {
     }
 
     fn order(&mut self, order: &Order) {
-        self.ledger.controls.obey(order, at(self.now)).unwrap();
+        self.ledger.obey(order, at(self.now)).unwrap();
     }
 
     fn backfill(&mut self, since: u64, until: u64, concurrency: u32) {
@@ -145,4 +145,43 @@ fn a_time_that_another_spelling_has_started_does_not_replace_itself() {
     model.next = at(110);
     model.run_until(115);
     assert_eq!(model.instances, [[110, 110, 135]]);
+}
+
+#[test]
+fn a_restore_repeats_no_backfill_no_queue_and_no_window() {
+    let mut model = Model::new(Overlap::Queue, 30);
+    model.policy.catch_up = Some(Duration::from_hours(1));
+    model.run_until(125);
+    model.backfill(10, 50, 1);
+    model.order(&Order::Run);
+    model.now = 155;
+    model.order(&Order::Restore);
+    model.run_until(165);
+    assert_eq!(model.started(), [(110, 110), (160, 160)]);
+    assert_eq!(model.skipped(), [(120, 4, SkipReason::Restored)]);
+}
+
+#[test]
+fn a_start_that_has_not_succeeded_is_held_by_a_pause_and_ends_with_its_backfill() {
+    let schedule = Schedule::parse(EVERY_TEN).unwrap();
+    let mut model = Model::new(Overlap::Allow, 1);
+    let rules = Rules { schedule: &schedule, policy: model.policy };
+    model.backfill(10, 50, 1);
+    assert_eq!(model.ledger.decide(rules, false), Step::Start(at(10)));
+    model.order(&Order::CancelBackfill);
+    assert_eq!(model.ledger.starting, None);
+
+    model.now = 111;
+    model.next = model.ledger.admit(rules, model.next, at(111)).unwrap();
+    assert_eq!(model.ledger.decide(rules, false), Step::Start(at(110)));
+    model.order(&Order::Pause(String::new()));
+    assert_eq!(model.ledger.starting, None);
+    let mut in_flight = model.ledger.clone();
+    in_flight.confirm(at(110));
+    assert_eq!((in_flight.last_ms, in_flight.waiting_ms.len()), (Some(110_000), 0));
+
+    model.run_until(115);
+    model.order(&Order::Resume);
+    model.run_until(116);
+    assert_eq!(model.started(), [(110, 115)]);
 }

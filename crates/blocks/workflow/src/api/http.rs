@@ -9,7 +9,9 @@ use super::{
         WorkflowStatus,
     },
     operation::{counted, fault, find, holder, properties, start_once, status, unknown},
-    parameters::{AppQuery, PurgeQuery, StartQuery, StatusQuery, SuspendQuery, TerminateQuery},
+    parameters::{
+        AppQuery, PurgeQuery, StartParameters, StatusQuery, SuspendQuery, TerminateQuery,
+    },
     search::WorkflowFailure,
     timeline::timeline,
     waits::wait,
@@ -29,17 +31,9 @@ use outrigger_server::{
     routes,
 };
 
-pub use crate::deprecated::ListWorkflows;
+pub use crate::deprecated::{ListWorkflows, StartWorkflow};
 
 routes! {
-    /// Starts an instance of a workflow. The body is its input. The component in the path may have any name.
-    StartWorkflow: App POST ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{name}/start" {
-        headers: ["Idempotency-Key"],
-        query: StartQuery,
-        content: "application/json",
-        answer: Json<StartedWorkflow, 202>,
-        handler: start,
-    }
     /// Returns an instance.
     GetWorkflow: Read GET ["v1.0", "v1.0-beta1", "v1.0-alpha1"] "workflows/{component}/{id}" {
         console: Read,
@@ -118,7 +112,7 @@ fn is_true(switch: &Parameter<bool>) -> bool {
 }
 
 /// The start of the workflow `name` that `query` asks for, without an input.
-pub(super) fn start_of(name: &str, query: &StartQuery) -> Result<Start, Fault> {
+pub(super) fn start_of(name: &str, query: &StartParameters) -> Result<Start, Fault> {
     let is_unique = match query.reuse_id.get().map(str::to_ascii_lowercase).as_deref() {
         None | Some("true") => false,
         Some("false") => true,
@@ -133,9 +127,9 @@ pub(super) fn start_of(name: &str, query: &StartQuery) -> Result<Start, Fault> {
     })
 }
 
-async fn start(
+pub(super) async fn start(
     x: &Exchange<'_>,
-    request: Request<'_, StartWorkflow>,
+    request: Request<'_, super::start::StartWorkflow>,
 ) -> Result<Json<StartedWorkflow, 202>, Fault> {
     let ([_, name], query) = (request.path()?, request.query());
     let start = Start { input: text(request.bytes().await?)?, ..start_of(&name, &query)? };

@@ -13,6 +13,7 @@ pub(crate) mod problems;
 pub mod retry;
 pub mod search;
 pub mod signal;
+pub mod start;
 mod tasks;
 mod timeline;
 mod waits;
@@ -32,6 +33,7 @@ pub(crate) static ROUTES: &[&[Route]] = &[
     search::ROUTES,
     queues::ROUTES,
     crate::check::api::ROUTES,
+    start::ROUTES,
     http::ROUTES,
     signal::ROUTES,
     retry::ROUTES,

@@ -19,8 +19,20 @@ parameters! {
 }
 
 parameters! {
-    /// How an instance is started.
+    /// How an instance is started, as of release 0.4. [`StartParameters`] has all parameters.
     StartQuery {
+        /// The app whose instance is meant; by default the caller's own.
+        app_id: Parameter = "appID",
+        /// The id of the instance; by default a new one.
+        id: Parameter = "instanceID",
+        /// A tag by which the instance can be found. Each tag is a parameter with its own `NAME`.
+        tags: Tags = "tag.NAME",
+    }
+}
+
+parameters! {
+    /// How an instance is started.
+    StartParameters {
         /// The app whose instance is meant; by default the caller's own.
         app_id: Parameter = "appID",
         /// The id of the instance; by default a new one.

@@ -4,7 +4,7 @@ use super::{
     codes,
     http::start_of,
     operation::{find, start_or_signal},
-    parameters::StartQuery,
+    parameters::StartParameters,
 };
 use crate::{Start, read::record};
 use outrigger_proto::workflows::EventRaisedEvent;
@@ -24,7 +24,7 @@ routes! {
     /// A failed workflow is not replaced: it keeps the event for its retry.
     SignalWithStartWorkflow: App POST ALPHA1 "workflows/{component}/{name}/signalWithStart" {
         headers: ["Idempotency-Key"],
-        query: StartQuery,
+        query: StartParameters,
         json: SignalBody<'a>,
         answer: Json<SignalledWorkflow, 202>,
         handler: signal,

@@ -28,17 +28,47 @@ use replay::Timeouts;
 use report::Report;
 use scan::Selection;
 
+/// After this many paths with a divergence, a check ends.
+const SUSPECTS_MAX: usize = 32;
+
+/// The instances of one path that the code does not get through.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct Suspect {
+    /// How many they are and where they diverge, in words.
+    #[prost(string, tag = "1")]
+    pub cause: String,
+    /// The ids of those that were replayed.
+    #[prost(string, repeated, tag = "2")]
+    pub ids: Vec<String>,
+    /// Whether the worker has exited or hung.
+    #[prost(bool, tag = "3")]
+    pub is_fatal: bool,
+}
+
+impl Suspect {
+    /// The hashes by which [`Workflows::suspects`] is told to leave these instances out.
+    pub fn excuses(&self) -> impl Iterator<Item = u64> {
+        self.ids.iter().map(|id| excuse_of(id))
+    }
+}
+
+fn excuse_of(id: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(id.as_bytes())
+}
+
 impl Workflows {
-    /// Replays the open instances on the workers of this process, and returns the first group that their code does not get through.
+    /// Replays the open instances on the workers of this process, and returns the first paths that their code does not get through.
     ///
-    /// It leaves out what says nothing about that code: instances that are stalled already, and those whose first turn is due,
-    /// which may fail for their input with any code.
+    /// It leaves out what says nothing about that code: instances that are `excused` or stalled already, and those whose first
+    /// turn is due, which may fail for their input with any code.
     ///
     /// # Errors
     /// When no worker connects, or the store cannot be read.
-    pub async fn first_divergence(&self) -> Result<Option<Finding>, CheckError> {
+    pub async fn suspects(&self, excused: &[u64]) -> Result<Vec<Suspect>, CheckError> {
         let selection = Selection { name: None, is_for_rollout: true };
         let mut paths = Paths::new(Grouping::ByPath);
+        let mut suspects = Vec::new();
         let mut after = None;
         loop {
             after = self.scan_open(&selection, after.as_deref(), &mut paths).await?;
@@ -46,33 +76,65 @@ impl Workflows {
                 continue;
             }
             for path in paths.take() {
-                if let Some(finding) = self.finding_for(&path).await? {
-                    return Ok(Some(finding));
+                let Some(suspect) = self.suspect_of(&path, excused).await? else { continue };
+                let is_fatal = suspect.is_fatal;
+                suspects.push(suspect);
+                if is_fatal || suspects.len() >= SUSPECTS_MAX {
+                    return Ok(suspects);
                 }
             }
             if after.is_none() {
-                return Ok(None);
+                return Ok(suspects);
             }
         }
     }
 
-    async fn finding_for(&self, path: &WorkflowPath) -> Result<Option<Finding>, CheckError> {
+    async fn suspect_of(
+        &self,
+        path: &WorkflowPath,
+        excused: &[u64],
+    ) -> Result<Option<Suspect>, CheckError> {
+        let mut suspect = Suspect::default();
         let mut verdicts = Vec::new();
         for sample in &path.samples {
-            let mut verdict = self.replay(sample, Timeouts::default()).await?;
-            // A deploy restarts workers for other reasons too.
-            if verdict.as_ref().is_some_and(|it| it.kind == DivergenceKind::WorkerLost) {
-                verdict = self.replay(sample, Timeouts::default()).await?;
-            }
-            let is_fatal = verdict.as_ref().is_some_and(Divergence::is_fatal);
+            let is_excused = excused.contains(&excuse_of(&sample.id));
+            let verdict = if is_excused { None } else { self.verdict_on(sample).await? };
+            suspect.is_fatal = verdict.as_ref().is_some_and(Divergence::is_fatal);
+            suspect.ids.extend(verdict.is_some().then(|| sample.id.clone()));
             verdicts.push(verdict);
-            if is_fatal {
+            if suspect.is_fatal {
                 break;
             }
         }
         let mut report = Report::default();
         report.add(path, &verdicts);
-        Ok(report.findings.into_iter().next())
+        Ok(report.findings.first().map(|it| Suspect { cause: it.to_string(), ..suspect }))
+    }
+
+    /// Whether the code of this process's workers fails on all instances of `suspect` too, so that they prove nothing.
+    ///
+    /// # Errors
+    /// As [`Workflows::suspects`].
+    pub async fn fails_too(&self, suspect: &Suspect) -> Result<bool, CheckError> {
+        for id in &suspect.ids {
+            // It has ended meanwhile.
+            let Some(recording) = self.recording(id).await? else { continue };
+            let verdict = self.verdict_on(&recording).await?;
+            // These workers have other work, so they may just have been busy.
+            if verdict.is_none_or(|it| it.is_fatal() && !suspect.is_fatal) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn verdict_on(&self, recording: &Recording) -> Result<Option<Divergence>, CheckError> {
+        let verdict = self.replay(recording, Timeouts::default()).await?;
+        // A deploy restarts workers for other reasons too.
+        if verdict.as_ref().is_some_and(|it| it.kind == DivergenceKind::WorkerLost) {
+            return self.replay(recording, Timeouts::default()).await;
+        }
+        Ok(verdict)
     }
 
     /// Waits until a worker is connected to this process.

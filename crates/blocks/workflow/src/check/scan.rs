@@ -23,7 +23,7 @@ const READS_AT_ONCE: usize = 16;
 pub(crate) struct Selection<'a> {
     /// Only those of this workflow.
     pub(crate) name: Option<&'a str>,
-    /// See [`Workflows::first_divergence`].
+    /// See [`Workflows::suspects`].
     pub(crate) is_for_rollout: bool,
 }
 
@@ -34,7 +34,7 @@ impl Selection<'_> {
             return false;
         }
         let is_scheduled = record.timers.iter().any(|timer| timer.number == START_TIMER);
-        let is_starting = record.is_new && !is_scheduled;
+        let is_starting = record.is_new && !is_scheduled && !record.is_queued();
         let proves_nothing = record.is_stalled || is_starting;
         self.name.is_none_or(|name| name == record.name) && !(self.is_for_rollout && proves_nothing)
     }

@@ -130,6 +130,12 @@ impl Workflows {
         let mut is_complete = true;
         let mut found = Vec::new();
         for engine in self.engines_in_use() {
+            let rule = match workflow {
+                Some(name) => engine.0.rule_of(engine.app(), name).await?,
+                None => None,
+            };
+            let first_name = rule.and_then(|rule| rule.first_name);
+            let workflow = first_name.as_deref().or(workflow);
             let selection = Selection { app: engine.app(), workflow, key };
             let mut census = Census::of_queued(&*snapshot, selection, Effort::REQUEST).await?;
             census.add_places(&*snapshot, selection, Effort::REQUEST).await?;

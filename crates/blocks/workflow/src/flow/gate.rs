@@ -18,7 +18,7 @@ use outrigger_kernel::{Deadline, sandbox::InFlight};
 use outrigger_keyspace::{
     Level, Snapshot, StoreFault, TransactError, Tx, Write, accepted::continuing,
 };
-use outrigger_resources::saga::Flow;
+use outrigger_resources::saga::{Flow, Rate};
 use outrigger_work::{Limit, RETRY_DELAY, Row, Scan, Slot, TimeUnit, Timers};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -30,6 +30,10 @@ const BATCH_SIZE: u32 = 100;
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// How long a window outlasts its period, since expiry has a coarser clock.
 const WINDOW_SLACK: Duration = Duration::from_secs(1);
+/// How long it lasts while instances are pending. The sweep renews it.
+const PENDING_KEPT: Duration = Duration::from_hours(24);
+/// Under a rate, how many admitted instances of a group may wait for a worker.
+const PENDING_MAX: u32 = 256;
 
 type Timer = Row<(String, u32, u64, String, u64), Mark>;
 type Queued = Row<(String, Group, u32, u64, String), Mark>;
@@ -68,7 +72,7 @@ pub(super) async fn occupancy(
 /// What has become of the first instances of a queue.
 #[derive(Default)]
 struct Passed {
-    admitted: u32,
+    admitted: Vec<String>,
     /// The rows that have left the queue, including outdated ones.
     removed: usize,
     /// Whether the next one holds the queue up until an operator has ruled on it.
@@ -147,7 +151,7 @@ impl Hub {
 
     /// Admits the next instances of `group`, and sets the gate's timer if no end of an instance will.
     pub(super) async fn admit(&self, slot: &Slot, group: &Group) -> Result<(), StoreFault> {
-        let flow = &self.flows.get(&group.workflow).unwrap_or_default();
+        let flow = &self.own_rule(&group.workflow).await?.map(|it| it.flow).unwrap_or_default();
         let body = |tx: Tx| async move { self.admit_in(&tx, group, flow).await };
         Box::pin(continuing(self.as_owner(slot, body))).await
     }
@@ -155,7 +159,7 @@ impl Hub {
     async fn admit_in(&self, tx: &Tx, group: &Group, flow: &Flow) -> Attempt<()> {
         let prefix = group.of(&self.app);
         let stored = tx.get::<_, _, StoreFault>(&WINDOWS, &prefix).await?;
-        let mut window: Window = stored.map(|(window, _)| window).unwrap_or_default();
+        let stored: Window = stored.map(|(window, _)| window).unwrap_or_default();
         // It is taken after the window was read, so it has the places of every gate that this commit does not conflict with.
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let mut free = u32::MAX;
@@ -163,35 +167,68 @@ impl Hub {
             let places = occupancy(&*snapshot, &self.app, group, limit).await;
             free = limit - places.map_err(TransactError::Refused)?.count;
         }
-        if free == 0 {
-            return Ok(());
-        }
         let now_us = self.now_us();
         let mut room = free.min(BATCH_SIZE);
+        let mut window = stored.clone();
         if let Some(rate) = flow.rate {
             window.advance(rate, now_us);
-            room = room.min(window.room(rate));
+            let counting = self.count_begun(&*snapshot, group, &mut window, (rate, now_us));
+            counting.await.map_err(TransactError::Refused)?;
+            room = room.min(room_beside_pending(&window, rate));
         }
-        // One more than there is room for, to tell whether any are left.
-        let limit = Limit { rows: room as usize + 1, ..Limit::NONE };
-        let mut queue = Scan::new(&*snapshot, &QUEUED, QUEUED.range(&prefix)).limit(limit);
-        let queued = queue.rows().await.map_err(TransactError::Refused)?;
-        if queued.is_empty() {
+        let mut queued = Vec::new();
+        if free > 0 {
+            // One more than there is room for, to tell whether any are left.
+            let limit = Limit { rows: room as usize + 1, ..Limit::NONE };
+            let mut queue = Scan::new(&*snapshot, &QUEUED, QUEUED.range(&prefix)).limit(limit);
+            queued = queue.rows().await.map_err(TransactError::Refused)?;
+        }
+        if queued.is_empty() && stored.pending.is_empty() {
             return Ok(());
         }
         let passed = self.pass(tx, &queued[..queued.len().min(room as usize)], now_us).await?;
-        let mut next_us = AT_ONCE;
+        let has_free_place = passed.admitted.len() < free as usize;
+        let mut next_us = Some(AT_ONCE);
         if let Some(rate) = flow.rate {
-            window.add(rate, now_us, passed.admitted);
-            next_us = window.full_until(rate).unwrap_or(AT_ONCE);
-            let expires_at = self.space.now().plus(rate.period.saturating_add(WINDOW_SLACK));
+            window.pending.extend(passed.admitted);
+            if room_beside_pending(&window, rate) == 0 {
+                // Unless the starts alone fill the window, the next instance that begins sets the timer.
+                next_us = window.full_until(rate);
+            }
+            let slack = if window.pending.is_empty() { WINDOW_SLACK } else { PENDING_KEPT };
+            let expires_at = self.space.now().plus(rate.period.saturating_add(slack));
             tx.put(&WINDOWS, &prefix, &window, Some(expires_at));
         } else {
             // This counts as a change of the key too.
             tx.delete(&WINDOWS, &prefix);
         }
-        if passed.removed < queued.len() && passed.admitted < free && !passed.is_held_up {
+        let has_more = passed.removed < queued.len() && has_free_place && !passed.is_held_up;
+        if let Some(next_us) = next_us.filter(|_| has_more) {
             tx.write(group.gate_write(&self.app, next_us));
+        }
+        Ok(())
+    }
+
+    /// Counts the instances of `window` that are no longer pending as starts at `now_us`.
+    ///
+    /// If admissions were counted instead, those that have piled up before busy workers would all begin together.
+    async fn count_begun(
+        &self,
+        snapshot: &dyn Snapshot,
+        group: &Group,
+        window: &mut Window,
+        (rate, now_us): (Rate, u64),
+    ) -> Result<(), StoreFault> {
+        let ids = std::mem::take(&mut window.pending);
+        let key_of = |id: &String| PLACES.key(&(self.app.clone(), group.clone(), id.clone()));
+        let keys: Vec<_> = ids.iter().map(key_of).collect();
+        for (id, found) in ids.into_iter().zip(snapshot.get_many(&keys).await?) {
+            let place = found.map(|value| PLACES.decode(value.bytes)).transpose()?;
+            if place.is_some_and(|place| place.is_pending) {
+                window.pending.push(id);
+            } else {
+                window.add(rate, now_us, 1);
+            }
         }
         Ok(())
     }
@@ -214,7 +251,7 @@ impl Hub {
                 Some(_) => {
                     let writes = self.admission_writes(keys, &before, now_us);
                     writes.into_iter().for_each(|write| tx.write(write));
-                    passed.admitted += 1;
+                    passed.admitted.push(keys.instance.clone());
                 }
                 // A runtime of release 0.4 has changed the record.
                 None => tx.write(Write::Delete { key: row.stored_key.clone() }),
@@ -244,6 +281,11 @@ impl Hub {
         writes.push(keys.notice_write());
         writes
     }
+}
+
+/// How many more instances may be admitted, given that the pending ones may begin at any time.
+fn room_beside_pending(window: &Window, rate: Rate) -> u32 {
+    window.room(rate).min(PENDING_MAX).saturating_sub(window.pending.len() as u32)
 }
 
 async fn delete_unless_set_again(tx: &Tx, timer: &Timer) -> Attempt<()> {

@@ -32,5 +32,5 @@ pub(crate) mod tables;
 mod window;
 
 pub(crate) use fair_queue::{FairQueue, Position};
-pub(crate) use settings::Flows;
+pub(crate) use settings::{Flows, Rule};
 pub(crate) use standing::{Lane, Standing};

@@ -1,6 +1,6 @@
 //! What the record of an instance says about its flow, and how that changes. Pure.
 
-use super::tables::Group;
+use super::{Rule, tables::Group};
 use crate::tables::Instance;
 use outrigger_resources::{
     json::Json,
@@ -43,6 +43,9 @@ pub struct Standing {
     /// When it has reached the stage, in microseconds since 1970.
     #[prost(uint64, tag = "6")]
     pub(super) since_us: u64,
+    /// The name of its group, if that is not the name of its workflow.
+    #[prost(string, optional, tag = "15")]
+    first_name: Option<String>,
 }
 
 /// How far an instance has come in its group.
@@ -86,6 +89,11 @@ impl Standing {
         self.key = Some(key);
     }
 
+    /// The group of an instance of `workflow` with this standing.
+    fn group(&self, workflow: &str) -> Group {
+        Group::new(self.first_name.as_deref().unwrap_or(workflow), self.key_hash)
+    }
+
     pub(super) fn reach(&mut self, stage: Stage, now_us: u64) {
         self.set_stage(stage);
         self.since_us = now_us;
@@ -112,10 +120,10 @@ impl Instance {
     }
 
     pub(super) fn group(&self) -> Option<Group> {
-        Some(Group::new(&self.name, self.flow.as_ref()?.key_hash))
+        Some(self.flow.as_ref()?.group(&self.name))
     }
 
-    /// Whether a flow of its workflow would change its standing. One that has begun without a flow stays without.
+    /// Whether a flow of its workflow would change its standing. One that has begun without a flow stays without until it ends.
     pub(crate) fn may_enter_flow(&self) -> bool {
         match self.stage() {
             Stage::Outside => self.started_us == 0 || self.has_key(),
@@ -124,20 +132,22 @@ impl Instance {
         }
     }
 
-    /// Its standing under `flow`, as an instance of `app`. `arrival_us` is `None` while its start is not due.
+    /// Its standing under `rule`, as an instance of `app`. `arrival_us` is `None` while its start is not due.
     pub(crate) fn standing_under(
         &self,
-        flow: &Flow,
+        rule: &Rule,
         app: &str,
         input: Option<&str>,
         arrival_us: Option<u64>,
     ) -> Standing {
+        let flow = &*rule.flow;
         let mut standing = self.flow.as_deref().cloned().unwrap_or_default();
         if standing.key.is_none() {
             standing.derive(flow, input);
+            standing.first_name.clone_from(&rule.first_name);
         }
         let Some(arrival_us) = arrival_us else { return standing };
-        let group = Group::new(&self.name, standing.key_hash);
+        let group = standing.group(&self.name);
         // A rerun has the standing of its source, but no parent.
         let is_nested = self.parent.is_some() && standing.ancestors.contains(&group.id(app));
         let stage = match (flow.concurrency, flow.rate) {

@@ -14,6 +14,7 @@ use super::{Flows, standing::Stage, window::Window};
 use crate::tables::{Instance, Keys, Mark, SLOTS, put};
 use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, KeyPart, KeyReader, Table, Write};
+use outrigger_resources::saga::Flow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) const QUEUED: Table<(String, Group, u32, u64, String), Mark> = Table::new(0x0650);
@@ -83,7 +84,7 @@ pub(crate) struct Place {
     /// When the instance got it.
     #[prost(uint64, tag = "1")]
     pub(super) since_us: u64,
-    /// Whether the instance still waits for its first turn.
+    /// Whether the instance waits for a worker to take its first turn.
     #[prost(bool, tag = "2")]
     pub(super) is_pending: bool,
 }
@@ -92,6 +93,8 @@ pub(crate) struct Place {
 pub(super) struct Settings {
     #[prost(string, tag = "1")]
     pub(super) json: String,
+    #[prost(string, optional, tag = "2")]
+    pub(super) first_name: Option<String>,
 }
 
 /// The row that an instance has.
@@ -124,7 +127,8 @@ impl Entry {
                 Some(Self::Queued { key, is_stopped: record.is_stopped() })
             }
             Stage::Admitted | Stage::Free => {
-                let is_pending = record.started_us == 0;
+                let is_pending =
+                    record.started_us == 0 && !record.is_suspended && !record.is_stalled;
                 let place = Place { since_us: standing.since_us, is_pending };
                 Some(Self::Placed { key: PLACES.key(&(app, group, id)), place })
             }
@@ -151,11 +155,19 @@ impl Flows {
         if old == new {
             return writes;
         }
+        let was_pending = matches!(&old, Some(Entry::Placed { place, .. }) if place.is_pending);
+        let was_queued = matches!(&old, Some(Entry::Queued { .. }));
+        let group = after.group();
+        let lacks = |has_limit: fn(&Flow) -> bool| {
+            group.as_ref().is_some_and(|group| self.lacks(&group.workflow, has_limit))
+        };
         writes.extend(old.map(|old| Write::Delete { key: old.key().clone() }));
         let concerns_gate = match new {
             Some(Entry::Placed { key, place }) => {
                 writes.push(put(key, &place));
-                false
+                // A rate counts it from now on. A retried instance has had its first turn before.
+                let has_begun = !place.is_pending && (was_pending || was_queued);
+                has_begun && after.stage() == Stage::Admitted && !lacks(|it| it.rate.is_some())
             }
             Some(Entry::Queued { key, .. }) => {
                 writes.push(put(key, &Mark {}));
@@ -163,10 +175,10 @@ impl Flows {
             }
             None => {
                 let was_free = before.is_some_and(|it| it.stage() == Stage::Free);
-                !was_free || !self.lacks_concurrency(&after.name)
+                !was_free || !lacks(|it| it.concurrency.is_some())
             }
         };
-        if concerns_gate && let Some(group) = after.group() {
+        if concerns_gate && let Some(group) = group {
             writes.push(group.gate_write(&keys.app, AT_ONCE));
         }
         writes

@@ -13,6 +13,9 @@ pub(super) struct Window {
     /// The earliest first.
     #[prost(message, repeated, tag = "1")]
     starts: Vec<Starts>,
+    /// The ids of the instances that were admitted, and are not known to have begun. They become starts when they have.
+    #[prost(string, repeated, tag = "2")]
+    pub(super) pending: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

@@ -69,6 +69,9 @@ impl Stored {
         record.fetch_details(&*snapshot, &keys).await?;
         let history = history::encoded(&*snapshot, &keys).await?;
         let mut events = history.iter().map(decoded).collect::<Result<Vec<_>, _>>()?;
+        if record.has_ended() {
+            hub.derive_key(&keys.app, &mut record, &events).await?;
+        }
         let mut condition = Condition { revision: value.revision, seen: Stamp::default() };
         let mut inbox = Vec::new();
         for row in Scan::new(&*snapshot, &INBOX, keys.inbox()).rows().await? {

@@ -5,35 +5,34 @@
 
 use super::{Next, Runner, save::Commit};
 use crate::{
-    flow::{Lane, Standing},
+    flow::{Lane, Rule, Standing},
     tables::{Instance, START_TIMER},
 };
 use outrigger_keyspace::{StoreFault, Write};
 use outrigger_proto::workflows::history_event::EventType;
-use outrigger_resources::saga::Flow;
 
 impl Runner {
     /// Derives the instance's key, and queues it if its workflow has limits; `None` if that takes no commit.
     pub(super) async fn enter_flow(&mut self) -> Result<Option<Next>, StoreFault> {
         let Some(record) = self.record().filter(|it| it.may_enter_flow()) else { return Ok(None) };
-        let flow = if self.is_unstored() {
-            self.hub.flow_of(&record.name).await?
+        let rule = if self.is_unstored() {
+            self.hub.rule_of(&self.keys.app, &record.name).await?
         } else {
-            self.hub.flows.get(&record.name)
+            self.hub.own_rule(&record.name).await?
         };
-        match flow {
-            Some(flow) => Box::pin(self.enter(&flow)).await,
+        match rule {
+            Some(rule) => Box::pin(self.enter(&rule)).await,
             None => Ok(None),
         }
     }
 
-    async fn enter(&mut self, flow: &Flow) -> Result<Option<Next>, StoreFault> {
+    async fn enter(&mut self, rule: &Rule) -> Result<Option<Next>, StoreFault> {
         if !self.record().is_some_and(Instance::has_key) && !self.load_events().await? {
             return Ok(Some(Next::Again));
         }
         let Some(stored) = self.record() else { return Ok(None) };
         let standing =
-            stored.standing_under(flow, &self.keys.app, self.start_input(), self.arrival(stored));
+            stored.standing_under(rule, &self.keys.app, self.start_input(), self.arrival(stored));
         if stored.flow.as_deref() == Some(&standing) {
             return Ok(None);
         }

@@ -100,6 +100,7 @@ impl Runner {
         }
         self.hub.derive_tags(&mut record, &next_run);
         if next_run.is_empty() {
+            self.list_children(&mut record, &events, &mut commit);
             self.append(&mut record, &events, encoded, &mut commit);
         } else {
             self.continue_as_new(&events, next_run, &mut commit).await?;
@@ -142,6 +143,18 @@ impl Runner {
         }
         self.created(Ok(()));
         Ok(true)
+    }
+
+    /// In an encrypted app, remembers the children that `events` ask for, so that other apps find them without the key.
+    fn list_children(&self, record: &mut Instance, events: &[HistoryEvent], commit: &mut Commit) {
+        if record.has_children && self.record().is_some_and(|before| !before.has_children) {
+            record.lists_children = self.hub.vault.is_encrypted();
+        }
+        if record.has_all_children_listed() {
+            let new =
+                events.iter().filter_map(|it| family::requested_by(&self.keys, &record.run, it));
+            commit.writes.extend(new.map(|(origin, child)| put(origin.key(), &child)));
+        }
     }
 
     /// Appends `events` to the history, in `commit` and in memory.

@@ -156,6 +156,9 @@ pub struct Instance {
     /// Set once its history has moved to the archive.
     #[prost(message, optional, boxed, tag = "56")]
     pub archived: Option<Box<crate::vault::Archived>>,
+    /// Whether its app was encrypted when it asked for its first child, so that each child is also remembered outside its history.
+    #[prost(bool, tag = "57")]
+    pub lists_children: bool,
 }
 
 /// An activity whose failures are no longer in the history, since the workflow has continued as new.

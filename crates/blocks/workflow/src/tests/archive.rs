@@ -258,3 +258,29 @@ async fn an_archived_instance_gets_a_new_tag_and_does_not_hide_that_its_output_h
     bare.fetch_details(&*snapshot, &Keys::new("shop", "a")).await.unwrap();
     assert_eq!(bare.whole_output(), Ok(Some(&*input)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_outline_needs_no_bucket() {
+    let setup = Setup::new();
+    let shop = setup.shop_with(archiving(&bucket())).await;
+    shop.start(start("large", "echo", &SECRET.repeat(1_000))).await.unwrap();
+    setup.pass(ARCHIVED_WITHIN).await;
+    configure(&shop, Storage::default());
+    assert_eq!(lack(shop.get("large", Until::Now, false).await), Some(Lack::Archive));
+    assert!(shop.outline("large", Until::Ended).await.unwrap().unwrap().has_ended());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_marker_is_written_once() {
+    let setup = Setup::new();
+    let bucket = bucket();
+    let shop = setup.shop_with(archiving(&bucket)).await;
+    let mut versions = Vec::new();
+    for id in ["a", "b"] {
+        shop.start(start(id, "echo", "1")).await.unwrap();
+        setup.pass(ARCHIVED_WITHIN).await;
+        versions.push(bucket.head(&"shop/archive".into()).await.unwrap().e_tag);
+    }
+    assert_eq!(histories(&bucket).await, 2);
+    assert_eq!(versions[0], versions[1]);
+}

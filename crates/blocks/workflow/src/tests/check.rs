@@ -3,7 +3,7 @@
 use super::{Setup, fake_worker, start};
 use crate::{
     WORKER_CONCURRENCY, Work, Workflows,
-    check::{CheckError, DivergenceKind},
+    check::{CheckError, Suspect},
 };
 use futures_util::StreamExt;
 use outrigger_kernel::World;
@@ -81,17 +81,18 @@ async fn with_open_instances(count: usize) -> Setup {
 async fn each_kind_of_divergence_is_found_with_its_step() {
     for (code, expected) in [
         (Code::Same, None),
-        (Code::Renames, Some(DivergenceKind::Changed)),
-        (Code::Hangs, Some(DivergenceKind::NoResponse)),
-        (Code::Exits, Some(DivergenceKind::WorkerLost)),
+        (Code::Renames, Some("sum")),
+        (Code::Hangs, Some("no response")),
+        (Code::Exits, Some("exits")),
     ] {
         let setup = with_open_instances(40).await;
         let runs = *setup.log.runs.lock().unwrap();
-        let finding = candidate(&setup, code).first_divergence().await.unwrap();
-        assert_eq!(finding.as_ref().map(|it| it.divergence.kind), expected, "{code:?}");
-        if let Some(finding) = finding {
-            assert_eq!(finding.divergence.place, "at step 0 (the activity add)");
-            assert_eq!(finding.instances, 40, "{code:?}");
+        let suspects = candidate(&setup, code).suspects(&[]).await.unwrap();
+        assert_eq!(suspects.is_empty(), expected.is_none(), "{code:?}");
+        if let Some(reason) = expected {
+            let cause = &suspects[0].cause;
+            let place = "40 instances of approval diverge at step 0 (the activity add)";
+            assert!(cause.contains(place) && cause.contains(reason), "{cause}");
         }
         assert_eq!(*setup.log.runs.lock().unwrap(), runs);
     }
@@ -111,7 +112,7 @@ async fn a_process_that_only_replays_runs_no_instance() {
 #[tokio::test(start_paused = true)]
 async fn without_a_worker_there_is_no_result() {
     let setup = with_open_instances(2).await;
-    let checked = setup.without_worker(i64::MAX).first_divergence().await;
+    let checked = setup.without_worker(i64::MAX).suspects(&[]).await;
     assert!(matches!(checked, Err(CheckError::NoWorker(_))), "{checked:?}");
 }
 
@@ -119,9 +120,20 @@ async fn without_a_worker_there_is_no_result() {
 async fn a_workflow_is_missing_only_if_no_worker_has_it() {
     let setup = with_open_instances(2).await;
     let process = candidate(&setup, Code::Lacks);
-    let finding = process.first_divergence().await.unwrap().unwrap();
-    assert_eq!(finding.divergence.kind, DivergenceKind::Missing);
+    assert!(process.suspects(&[]).await.unwrap()[0].cause.contains("at the start"));
     connect(&setup, &process, Code::Same);
     setup.pass(1).await;
-    assert_eq!(process.first_divergence().await.unwrap(), None);
+    assert_eq!(process.suspects(&[]).await.unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_that_the_old_code_cannot_replay_either_are_excused() {
+    let setup = with_open_instances(40).await;
+    let new = candidate(&setup, Code::Lacks);
+    let suspects = new.suspects(&[]).await.unwrap();
+    for (old, fails_too) in [(Code::Same, false), (Code::Hangs, false), (Code::Lacks, true)] {
+        assert_eq!(candidate(&setup, old).fails_too(&suspects[0]).await, Ok(fails_too), "{old:?}");
+    }
+    let excused: Vec<u64> = suspects.iter().flat_map(Suspect::excuses).collect();
+    assert_eq!(new.suspects(&excused).await.unwrap(), []);
 }

@@ -283,3 +283,33 @@ async fn a_record_is_indexed_alike_with_and_without_its_key() {
     assert_eq!(without_key.custom_status, None);
     assert_eq!(without_key.indexed(), record.indexed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_purge_reaches_the_children_of_a_child_in_an_encrypted_app() {
+    let setup = Setup::new();
+    let pay = setup.app_with("pay", keys(Some('b'), None)).await;
+    let shop = setup.app_with("shop", Storage::default()).await;
+    setup.scripted(&shop);
+    setup.scripted(&pay);
+    let script = "child:pay:charge:child:pay:capture:timer";
+    shop.start(start("a", "order", script)).await.unwrap();
+    end(&shop, "a").await;
+    assert_eq!(shop.purge("a", true, false).await, Ok(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_the_key_is_not_complete_while_a_restore_holds_requests_back() {
+    let setup = Setup::new();
+    setup.app_with("pay", keys(Some('a'), None)).await.close().await;
+    let shop = setup.app_with("shop", Storage::default()).await;
+    setup.scripted(&shop);
+    shop.start(start("a", "order", "activity:pay:charge")).await.unwrap();
+    setup.pass(5).await;
+    shop.close().await;
+    WorkflowBlock.suspend(&setup.space_as_stored()).await.unwrap();
+
+    let pay = setup.app_with("pay", keys(Some('b'), Some('a'))).await;
+    assert_eq!(pay.reencrypt(None, false).await.unwrap().withheld, 1);
+    rule(&setup.app("shop"), "a", Ruling::Resume).await.unwrap();
+    assert_eq!(reencrypt(&pay, false).await, (1, 0));
+}

@@ -437,3 +437,73 @@ async fn a_new_owner_wakes_the_keys_in_turn() {
     let first: Vec<_> = items.take(10).map(|item| item.work).collect().await;
     assert!(first.iter().any(|it| matches!(it, Some(Work::Turn(turn)) if turn.instance_id == "b")));
 }
+
+fn add_first_names(workflows: &Workflows, names: &[(&str, &str)]) {
+    let owned = |(name, first): &(&str, &str)| ((*name).to_owned(), (*first).to_owned());
+    workflows.add_first_names(names.iter().map(owned));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_workflow_keeps_its_queues_and_places() {
+    let setup = Setup::new();
+    let workflows = process(&setup, &[("event", ONE_AT_A_TIME)]);
+    add_first_names(&workflows, &[("event", "event")]);
+    start_all(&workflows, &["a1", "a2"]).await;
+    assert_eq!(running(&setup, &workflows).await, ["a1"]);
+
+    // The first name takes a commit, so it is known later than the document.
+    configure(&workflows, &[("approval", ONE_AT_A_TIME)]);
+    assert_eq!(running(&setup, &workflows).await, ["a1"]);
+    add_first_names(&workflows, &[("approval", "event")]);
+    workflows.start(of_tenant("a3", "approval")).await.unwrap();
+    assert_eq!(running(&setup, &workflows).await, ["a1"]);
+    assert_eq!(workflows.queues(Some("approval"), None, 10).await.unwrap().queues[0].waiting, 2);
+    assert!(workflows.options_of("event").is_some());
+
+    let under_new_name = of_tenant("a1", "approval");
+    workflows.signal_with_start(under_new_name, "go", Some("1".to_owned())).await.unwrap();
+    assert_eq!(running(&setup, &workflows).await, ["a2"]);
+    finish(&workflows, "a2").await;
+    setup.pass(1).await;
+    assert!(!instance(&workflows, "a3").await.is_queued());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flow_that_is_added_after_a_failure_applies_to_retries_and_reruns() {
+    let setup = Setup::new();
+    let workflows = setup.app("shop");
+    configure(&workflows, &[]);
+    let code = std::sync::Arc::default();
+    setup.repairable(&workflows, &code);
+    workflows.start(start("failed", "order", "bad")).await.unwrap();
+    assert_eq!(end(&workflows, "failed").await.0, "Failed");
+
+    configure(&workflows, &[("order", "{concurrency: 1}")]);
+    workflows.start(start("next", "order", "#go")).await.unwrap();
+    setup.pass(1).await;
+    code.fix();
+    let copy = Rerun { of: "failed".to_owned(), id: "copy".to_owned(), ..Rerun::default() };
+    workflows.rerun(copy).await.unwrap();
+    workflows.retry("failed", Retry::default()).await.unwrap();
+    setup.pass(10).await;
+    assert_eq!(queues(&workflows).await, [" 1 2 concurrency"]);
+    finish(&workflows, "next").await;
+    assert_eq!(end(&workflows, "failed").await.0, "Completed");
+    assert_eq!(end(&workflows, "copy").await.0, "Completed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_holds_when_a_worker_that_has_hung_is_replaced() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    configure(&workflows, &[("event", "{rate: {limit: 2, period: 10s}}")]);
+    let hanging = workflows.connect(&[], [1, 1]);
+    start_all(&workflows, &["a1", "a2", "a3", "a4", "a5", "a6"]).await;
+    setup.pass(25).await;
+    setup.add_worker(&workflows);
+    drop(hanging);
+    setup.pass(5).await;
+    assert_eq!(running(&setup, &workflows).await, ["a1", "a2"]);
+    setup.pass(30).await;
+    assert_eq!(running(&setup, &workflows).await.len(), 6);
+}

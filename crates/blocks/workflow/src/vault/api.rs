@@ -57,6 +57,8 @@ pub struct WorkflowReencryption {
     pub outdated: u64,
     /// How many could not be decrypted, by the name of the key that they need.
     pub unreadable: BTreeMap<String, u64>,
+    /// On the last page, how many requests to the app a restore holds back. They keep their key until an operator has decided on them.
+    pub withheld: u64,
     /// The parameter `after` for the next page; null on the last one.
     pub next: Option<String>,
 }

@@ -185,7 +185,7 @@ impl Vault {
         self.counted("delete", deleted)
     }
 
-    /// The archive, if it takes writes and is the one that the app has used before.
+    /// The archive, if it is the one that the app has used before.
     ///
     /// In another, such as a folder that not all runtimes share, histories would be lost and deletions would miss their objects.
     pub(super) async fn checked_archive(&self) -> Result<Archive, StoreFault> {
@@ -194,17 +194,17 @@ impl Vault {
         let is_in_use = self.stored.snapshot(Level::Linearizable).await?.get(&row).await?.is_some();
         let marker = path(&self.app, MARKER);
         let checking = async {
-            if is_in_use {
-                archive.objects.head(&marker).await.map_err(|error| match error {
-                    object_store::Error::NotFound { .. } => VaultError::Archive(format!(
-                        "{} lacks the object {marker}, so it is not where the app's histories are",
-                        archive.location
-                    )),
-                    error => archive.error(&error),
-                })?;
+            if !is_in_use {
+                let written = archive.objects.put(&marker, PutPayload::default()).await;
+                return written.map(drop).map_err(|error| archive.error(&error));
             }
-            let written = archive.objects.put(&marker, PutPayload::default()).await;
-            written.map_err(|error| archive.error(&error))
+            archive.objects.head(&marker).await.map(drop).map_err(|error| match error {
+                object_store::Error::NotFound { .. } => VaultError::Archive(format!(
+                    "{} lacks the object {marker}, so it is not where the app's histories are",
+                    archive.location
+                )),
+                error => archive.error(&error),
+            })
         };
         self.counted("check", checking.await)?;
         if !is_in_use {

@@ -2,7 +2,8 @@
 //!
 //! The store has the public key of each encrypted app, and that row decides, not the settings of the process that writes. So
 //! another app, or a runtime with wrong settings, neither stores plain text nor uses a key that the app's runtimes lack. Only a
-//! runtime that has the present key can replace it.
+//! runtime that has the present key can replace it with another. Any runtime with `allowUnencrypted` deletes it, which is the way
+//! out after a key is lost.
 
 use super::{
     Storage, Vault, reason,

@@ -7,7 +7,7 @@ use super::{
     payload::{ENCRYPTED_TABLES, Form},
     sealing::{self, Opened, Sealer, key_id},
 };
-use crate::{WorkflowError, Workflows};
+use crate::{WorkflowError, Workflows, withheld};
 use bytes::Bytes;
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{
@@ -76,7 +76,10 @@ impl Workflows {
             key: sealer.map(|sealer| sealer.name.clone()),
             ..WorkflowReencryption::default()
         };
-        let Some((form, rows)) = self.next_rows(after.as_deref()).await? else { return Ok(report) };
+        let Some((form, rows)) = self.next_rows(after.as_deref()).await? else {
+            report.withheld = withheld::count(&vault.stored, &vault.app).await?;
+            return Ok(report);
+        };
         report.rows = rows.len() as u64;
         report.next = rows.last().map(|last| to_hex(&last.key));
         let mut outdated = Vec::new();

@@ -17,6 +17,7 @@ const REASONS: Record<string, string> = {
   paused: "It was paused.",
   overlap: "The previous run had not ended.",
   missed: "It was too late for them.",
+  restored: "They may have run after the backup that was restored.",
 };
 const RANGE: Field[] = [
   { name: "since", label: "From: a date, a timestamp, or how long ago, such as 48h", isRequired: true },

@@ -111,7 +111,10 @@ impl Follower<'_> {
                     }
                     vec![time]
                 }
-                Some(Step::Wait(awaited)) => awaited,
+                Some(Step::Wait(awaited)) => {
+                    problem = None;
+                    awaited
+                }
             };
             let sleeping = match due {
                 Some(due) => sleep_until_due(world, due.since(world.wall()), SLEEP_MAX),
@@ -133,6 +136,8 @@ impl Follower<'_> {
         let due_key = &self.identity.due_key(self.text);
         let body = |tx: Tx| async move {
             let stored = tx.get(&LEDGERS, ledger_key).await?.map(|(ledger, _)| ledger);
+            // A restore must find the ledger of a schedule that catches up, even before its first time.
+            let is_missing = stored.is_none() && self.rules.policy.catch_up.is_some();
             let stored = stored.unwrap_or_default();
             let stored_due = tx.get(&SCHEDULES, due_key).await?.map(|(due, _)| due);
             let now = world.wall();
@@ -147,7 +152,7 @@ impl Follower<'_> {
                 next = next.and_then(|next| ledger.admit(self.rules, next, now));
                 self.next_step(&mut ledger).await.map_err(TransactError::Refused)?
             };
-            if ledger != stored {
+            if ledger != stored || is_missing {
                 tx.put(&LEDGERS, ledger_key, &ledger, None);
             }
             let due = Due { at_ms: next.map_or(u64::MAX, |next| next.0) };
@@ -273,7 +278,7 @@ impl Follower<'_> {
 
     async fn until_ended(&self, time: Wall) -> Result<(), WorkflowError> {
         if let Some((engine, _)) = self.identity.instance(self.workflows, time).await? {
-            engine.get(&self.identity.instance_id(time), Until::Ended, false).await?;
+            engine.outline(&self.identity.instance_id(time), Until::Ended).await?;
         }
         Ok(())
     }

@@ -246,7 +246,7 @@ impl Declared {
         let key = &self.identity.ledger_key();
         let body = |tx: Tx| async move {
             let mut ledger = tx.get(&LEDGERS, key).await?.map(|(it, _)| it).unwrap_or_default();
-            let obeyed = ledger.controls.obey(order, world.wall());
+            let obeyed = ledger.obey(order, world.wall());
             if obeyed.is_ok() {
                 tx.put(&LEDGERS, key, &ledger, None);
             }

@@ -68,8 +68,8 @@ impl Identity {
     ) -> Result<Option<(&'a Workflows, Instance)>, StoreFault> {
         let id = self.instance_id(time);
         for engine in [workflows.extension(EXTENSION), workflows] {
-            match engine.get(&id, Until::Now, false).await {
-                Ok(Some(found)) => return Ok(Some((engine, found.instance))),
+            match engine.outline(&id, Until::Now).await {
+                Ok(Some(found)) => return Ok(Some((engine, found))),
                 Ok(None) => {}
                 Err(WorkflowError::Store(fault)) => return Err(fault),
                 Err(error) => return Err(StoreFault::Unavailable(error.to_string())),

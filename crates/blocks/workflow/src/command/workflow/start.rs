@@ -2,9 +2,9 @@
 
 use super::{COMPONENT, as_json, by_name, print_started, tag, what};
 use crate::api::{
-    http::StartWorkflow,
-    parameters::StartQuery,
+    parameters::StartParameters,
     signal::{SignalBody, SignalWithStartWorkflow},
+    start::StartWorkflow,
 };
 use outrigger_command::{
     Context,
@@ -42,11 +42,11 @@ pub(super) struct StartArgs {
 }
 
 pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failure> {
-    let query = StartQuery {
+    let query = StartParameters {
         id: args.id.into(),
         tags: by_name(&args.tags),
         reuse_id: args.no_reuse_id.then_some(false).into(),
-        ..StartQuery::default()
+        ..StartParameters::default()
     };
     let input = args.input.as_deref().map(data).transpose()?;
     let client = args.client_args.runtime.client(context)?;

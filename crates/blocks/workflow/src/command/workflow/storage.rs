@@ -38,6 +38,7 @@ pub(super) async fn reencrypt(args: ReencryptArgs, context: &Context) -> Outcome
         total.key = page.key;
         total.rows += page.rows;
         total.outdated += page.outdated;
+        total.withheld += page.withheld;
         for (key, count) in page.unreadable {
             *total.unreadable.entry(key).or_default() += count;
         }
@@ -46,18 +47,25 @@ pub(super) async fn reencrypt(args: ReencryptArgs, context: &Context) -> Outcome
             break;
         }
     }
-    let is_complete = total.unreadable.is_empty() && (!args.dry_run || total.outdated == 0);
+    let is_complete = total.unreadable.is_empty()
+        && total.withheld == 0
+        && (!args.dry_run || total.outdated == 0);
     let message = summary(&total, args.dry_run, is_complete);
     output::done(args.client_args.output.format(), &message, "outdated", &total);
     Ok(if is_complete { ExitCode::SUCCESS } else { Exit::Failed.into() })
 }
 
 fn summary(total: &WorkflowReencryption, is_dry_run: bool, is_complete: bool) -> String {
-    let WorkflowReencryption { key, rows, outdated, unreadable, .. } = total;
+    let WorkflowReencryption { key, rows, outdated, unreadable, withheld, .. } = total;
     let verb = if is_dry_run { "would be" } else { "were" };
     let mut lines = vec![format!("{outdated} of {rows} rows {verb} rewritten")];
     for (key, count) in unreadable {
         lines.push(format!("{count} rows need the key {key}: give it as secondaryEncryptionKey"));
+    }
+    if *withheld > 0 {
+        lines.push(format!(
+            "{withheld} requests wait after a restore: decide on them with `outrigger restored`, and repeat this"
+        ));
     }
     if is_complete {
         lines.push(match key {
