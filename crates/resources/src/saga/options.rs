@@ -13,7 +13,9 @@ const NOTE: &str = "outrigger.dev/options";
 const AT_START: &[&str] = &["input"];
 /// How many tags a document may derive. Each is a row in an index.
 const TAGS_MAX: usize = 16;
-/// The highest `concurrency`, and the highest `limit` of a rate.
+/// The highest `concurrency`. The running instances of a key are counted whenever one ends.
+const CONCURRENCY_MAX: u32 = 10_000;
+/// The highest `limit` of a rate.
 const LIMIT_MAX: u32 = 1_000_000;
 /// The period of a rate that names none, as for the rate limits of calls.
 const DEFAULT_PERIOD: Duration = Duration::from_secs(1);
@@ -143,10 +145,16 @@ impl Reader<'_> {
         let mut fields = spec.object(self.report, "flow")?;
         let flow = Flow {
             key: self.template(&mut fields, "key", AT_START),
-            concurrency: fields.integer(self.report, "concurrency", 1..=LIMIT_MAX),
+            concurrency: fields.integer(self.report, "concurrency", 1..=CONCURRENCY_MAX),
             rate: self.rate(&mut fields),
             priority: self.template(&mut fields, "priority", AT_START),
         };
+        if matches!(&flow.priority, Some(Template::Literal(value)) if !value.is_i64()) {
+            let path = fields.path_of("priority");
+            let message =
+                format!("{path} is an integer, of which the higher goes first, or an expression");
+            self.report.error(codes::BAD_VALUE, fields.position_of("priority"), message);
+        }
         fields.finish(self.report);
         Some(flow)
     }

@@ -149,7 +149,7 @@ fn options_are_read_and_misspelt_ones_refused() {
         "onError: pause
   reuseIds: false
   tags: {customer: '${input.customer}'}
-  flow: {key: '${input.tenant}', concurrency: 2, rate: {limit: 5, period: 1m}}
+  flow: {key: '${input.tenant}', priority: -1, concurrency: 2, rate: {limit: 5, period: 1m}}
   triggers: [{schedule: '@daily', name: night, overlap: skip, catchUp: 1h}]",
     );
     assert_eq!(issues, []);
@@ -164,6 +164,8 @@ fn options_are_read_and_misspelt_ones_refused() {
     for wrong in [
         "onError: puase",
         "flow: {concurrency: 0}",
+        "flow: {concurrency: 10001}",
+        "flow: {priority: high}",
         "flow: {rate: {period: 1m}}",
         "tags: {customer: '${event.customer}'}",
         "triggers: [{schedule: '@daily', overlap: skp}]",
