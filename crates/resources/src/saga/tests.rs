@@ -166,6 +166,7 @@ fn options_are_read_and_misspelt_ones_refused() {
         "flow: {concurrency: 0}",
         "flow: {concurrency: 10001}",
         "flow: {priority: high}",
+        "flow: {key: '{{input.tenant}}'}",
         "flow: {rate: {period: 1m}}",
         "tags: {customer: '${event.customer}'}",
         "triggers: [{schedule: '@daily', overlap: skp}]",
