@@ -129,8 +129,9 @@ pub fn read(paths: &[PathBuf]) -> Loaded {
     let components =
         || loaded.resources.iter().filter(|one| matches!(one.body, Body::Component(_)));
     let from_home = paths.len() == 1 && paths.first() == dapr_home("components").as_ref();
-    // Other resources, such as policies, do not disable the defaults.
-    loaded.defaults = components().next().is_none();
+    // Other resources, such as policies, do not disable the defaults. Nor do the settings of workflows, which replace none.
+    let is_of_workflows = |one: &Resource| matches!(&one.body, Body::Component(it) if it.type_name.starts_with("workflow."));
+    loaded.defaults = components().all(is_of_workflows);
     if loaded.defaults || from_home {
         let mut defaults = built_in(&DEFAULTS);
         defaults.retain(|one| components().all(|own| own.head().name != one.head().name));
@@ -255,6 +256,7 @@ mod tests {
         assert_eq!(with(policies), (6, 5));
         let own = "---\napiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: own}\nspec: {type: state.outrigger, version: v1}\n";
         assert_eq!(with(&format!("{policies}{own}")), (2, 1));
+        assert_eq!(with(&own.replace("state.", "workflow.")), (6, 6));
     }
 
     #[test]
