@@ -121,7 +121,10 @@ pub(crate) async fn recent_failures(
                 count => format!("{count} instances of {} have", instance.name),
             };
             let step = error.step.map(|step| format!(" at {step}")).unwrap_or_default();
-            let what = format!("{at_least}{instances} failed{step} in the last hour");
+            // Problems with equal texts are merged, and the sample tells two causes in one step apart.
+            let last = &group.sample;
+            let what =
+                format!("{at_least}{instances} failed{step} in the last hour (last: {last})");
             let problem = ListedProblem::new(Severity::Warning, "workflow-failures", app, what)
                 .since(Wall(group.first_us / 1_000))
                 .cause(format!("{}: {}", error.error_type, error.headline()))

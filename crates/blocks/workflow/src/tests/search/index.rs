@@ -144,8 +144,7 @@ async fn failures_are_grouped_and_the_recent_ones_are_problems() {
         Vec::from_iter(problems.into_iter().map(|it| format!("{}: {}", it.what, it.cause)))
     };
     shop.purge("cy", true, false).await.unwrap();
-    let expected =
-        "2 instances of order have failed at fail in the last hour: KeyError: no price for bob";
+    let expected = "2 instances of order have failed at fail in the last hour (last: bob): KeyError: no price for bob";
     assert_eq!(reported().await, [expected]);
     shop.close().await;
     setup.pass(3_600).await;
