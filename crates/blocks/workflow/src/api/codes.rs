@@ -30,6 +30,8 @@ outrigger_server::catalogue! {
         "Give the key to this runtime's workflow component, or ask a runtime of the app that has the workflow.";
     WORKFLOW_ARCHIVE_UNAVAILABLE = "ERR_WORKFLOW_ARCHIVE_UNAVAILABLE", "", 503, Unavailable,
         "Check archiveStore in this runtime's workflow component, and whether that bucket is up.";
+    WORKFLOW_NO_ARCHIVE = "ERR_WORKFLOW_ARCHIVE_NOT_CONFIGURED", "", 400, FailedPrecondition,
+        "Add a component of the type workflow.outrigger with the entry archiveStore.";
     WORKFLOW_ARCHIVE = "ERR_ARCHIVE_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_REENCRYPT = "ERR_REENCRYPT_WORKFLOWS", "", 500, Internal, "";
     BATCH_INVALID = "ERR_WORKFLOW_BATCH_INVALID", "", 400, InvalidArgument,

@@ -530,7 +530,7 @@ pub(crate) fn history_writes(
     events: &[HistoryEvent],
 ) -> Vec<Write> {
     let mut writes = vec![Write::DeleteRange { range: keys.history() }];
-    writes.extend(keys.discard_write(record));
+    writes.extend(keys.later_discard_write(record));
     record.archived = None;
     record.summarize(events);
     record.events = 0;

@@ -134,7 +134,7 @@ async fn without_its_bucket_an_app_keeps_histories_and_deletions_and_says_so() {
     assert_eq!(shop.purge("parent", true, false).await, Ok(3));
     shop.start(start("later", "echo", "1")).await.unwrap();
     setup.pass(ARCHIVED_WITHIN).await;
-    assert_eq!(problems(&shop), ["workflow-archive-failing"; 2]);
+    assert_eq!(problems(&shop), ["workflow-archive-failing"; 3]);
     assert!(!is_archived(&shop, "later").await);
     assert_eq!(histories(&wrong).await, 0);
 
@@ -235,8 +235,27 @@ async fn a_retry_brings_back_the_history_with_a_late_event_and_the_output_of_a_c
     shop.retry("a", Retry::default()).await.unwrap();
     assert_eq!(end(&shop, "a").await.1.unwrap(), format!("{step} {SECRET}"));
     setup.pass(5).await;
-    assert_eq!(histories(&bucket).await, 1);
+    // The objects of both retried instances stay, since earlier backups point to them.
+    assert_eq!(histories(&bucket).await, 3);
     assert!(!setup.shows_secret().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_history_that_cannot_be_read_is_listed_for_a_while() {
+    let setup = Setup::new();
+    let bucket = bucket();
+    let shop = setup.app_with("shop", archiving(&bucket)).await;
+    setup.repairable(&shop, &Arc::default());
+    shop.start(start("a", "order", "step")).await.unwrap();
+    setup.pass(ARCHIVED_WITHIN).await;
+    for object in bucket.list(None).try_collect::<Vec<_>>().await.unwrap() {
+        bucket.delete(&object.location).await.unwrap();
+    }
+    assert!(shop.0.vault.problems().is_empty());
+    shop.history("a").await.unwrap_err();
+    assert_eq!(shop.0.vault.problems()[0].what, "an archived history could not be read");
+    setup.pass(601).await;
+    assert!(shop.0.vault.problems().is_empty());
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,7 +19,10 @@ use outrigger_server::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
+
+/// How long `doctor` lists a failed read of the archive.
+const FAILED_READ_LISTED_FOR: Duration = Duration::from_mins(10);
 
 routes! {
     /// Rewrites a page of the stored data of the app's workflows and sagas with the key that is in use now.
@@ -80,6 +83,9 @@ async fn archive(
 ) -> Result<Empty<204>, Fault> {
     let [_, id] = request.path()?;
     let workflows = find(x.host, None)?;
+    if workflows.0.vault.archive().is_err() {
+        return Err(Fault::new(&codes::WORKFLOW_NO_ARCHIVE, "this runtime has no archiveStore"));
+    }
     let archiving = async { workflows.holding(&id).await?.archive_now(&id).await };
     Box::pin(archiving).await.map_err(|error| fault(&codes::WORKFLOW_ARCHIVE, &error))?;
     Ok(Empty)
@@ -117,10 +123,13 @@ impl Vault {
             let listed = problem(Severity::Error, "workflow-unreadable", &what);
             problems.push(listed.cause(waiting.reason.clone()).next("outrigger check"));
         }
+        let now = self.stored.world().wall();
         for (task, (since, cause)) in &*locked(&self.failures) {
             let what = match task {
                 Task::Archiving => "finished workflows are not archived",
                 Task::Deleting => "the archived histories of purged workflows are not deleted",
+                Task::Reading if since.plus(FAILED_READ_LISTED_FOR) < now => continue,
+                Task::Reading => "an archived history could not be read",
             };
             let listed = problem(Severity::Warning, "workflow-archive-failing", what);
             problems.push(listed.since(*since).cause(cause.clone()).next("outrigger check"));

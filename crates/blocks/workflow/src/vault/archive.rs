@@ -21,7 +21,7 @@ use crate::{
 use bytes::Bytes;
 use object_store::{ObjectStoreExt, PutPayload, path::Path};
 use outrigger_cipher::{EncryptionKey, random_key_bytes};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{
     Corrupt, Level, Record, Snapshot, StoreFault, Table, TransactError, Tx, Write,
 };
@@ -39,6 +39,8 @@ const MARKER: &str = "archive";
 /// When the object of an attempt is deleted, and how long the attempt may take. The difference keeps a deletion from racing it.
 const ABANDONED_AFTER: Duration = Duration::from_hours(1);
 const ATTEMPT_MAX: Duration = Duration::from_mins(30);
+/// How long the object of a retried instance stays. Older backups point to it, and only they still have its key.
+const KEPT_FOR_BACKUPS: Duration = Duration::from_hours(35 * 24);
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// An output and a stack trace up to this size stay in the record.
 const DETAILS_BYTES_MAX: usize = 256;
@@ -134,8 +136,17 @@ impl Instance {
 impl Keys {
     /// The write that has the object of `record` deleted, if it has one. It goes with the deletion of its history.
     pub(crate) fn discard_write(&self, record: &Instance) -> Option<Write> {
+        self.discard_write_at(record, Wall(0))
+    }
+
+    /// The same for a history that has just moved back to the store.
+    pub(crate) fn later_discard_write(&self, record: &Instance) -> Option<Write> {
+        self.discard_write_at(record, Wall(record.updated_us / 1_000).plus(KEPT_FOR_BACKUPS))
+    }
+
+    fn discard_write_at(&self, record: &Instance, time: Wall) -> Option<Write> {
         let object = record.archived.as_ref()?.object.clone();
-        Some(put(DISCARDED.key(&(owner_of(&self.app).to_owned(), 0, object)), &Mark {}))
+        Some(put(DISCARDED.key(&(owner_of(&self.app).to_owned(), time.0, object)), &Mark {}))
     }
 }
 
@@ -171,7 +182,8 @@ impl Vault {
         let Pointer { object, key } = Pointer::decode_record(pointer.slice(1..))?;
         let archive = self.archive()?;
         let reading = async { archive.objects.get(&path(app, &object)).await?.bytes().await };
-        let sealed = self.counted("read", reading.await.map_err(|error| archive.error(&error)))?;
+        let sealed = self.counted("read", reading.await.map_err(|error| archive.error(&error)));
+        let sealed = sealed.inspect_err(|error| self.note_failed_read(error))?;
         let content = EncryptionKey::from_bytes("", &key).and_then(|key| key.open(&sealed));
         content.ok_or_else(|| VaultError::Archive(format!("the object {app}/{object} is damaged")))
     }

@@ -30,11 +30,12 @@ const PAUSE_PER_READING: u32 = 20;
 /// The pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// The two things that the task does.
+/// The two things that the task does, and the reads of any process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Task {
     Archiving,
     Deleting,
+    Reading,
 }
 
 /// Takes part while the app has an archive, until it drains.
@@ -200,6 +201,12 @@ impl Vault {
             self.stored.write_making_room(deletes.collect()).await?;
         }
         Ok(true)
+    }
+
+    /// Records that a history could not be read. Other reads may work meanwhile, so only time makes that obsolete.
+    pub(super) fn note_failed_read(&self, error: &VaultError) {
+        let failure = (self.stored.world().wall(), error.to_string());
+        locked(&self.failures).insert(Task::Reading, failure);
     }
 
     /// Records how a round of `task` has ended.

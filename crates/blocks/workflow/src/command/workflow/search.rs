@@ -242,16 +242,24 @@ pub(super) async fn export(
     const READS_AT_ONCE: usize = 8;
     let client = runtime.client(context)?;
     let client = || client.within(runtime.port.timeout);
+    let mut first_failure = None;
     let mut after = Some(String::new());
     while after.is_some() {
         let page = search.page(&client(), ("id", &mut after), PAGE_SIZE).await?;
         let lines = stream::iter(page).map(|listed| exported(client(), listed));
         let mut lines = lines.buffered(READS_AT_ONCE);
         while let Some(line) = lines.next().await {
-            line?.iter().for_each(|line| output::line(&line.to_string()));
+            match line {
+                Ok(line) => line.iter().for_each(|line| output::line(&line.to_string())),
+                // One history that cannot be read must not keep the others out of the export.
+                Err(failure) => {
+                    output::note(&format!("left out: {}", failure.what()));
+                    first_failure.get_or_insert(failure);
+                }
+            }
         }
     }
-    Ok(())
+    first_failure.map_or(Ok(()), Err)
 }
 
 /// `None` if the instance has been purged meanwhile.
