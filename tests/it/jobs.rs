@@ -184,6 +184,8 @@ fn a_paused_job_is_backfilled_and_each_call_names_its_time() -> Result<()> {
     job(&["add", "eu/report", "--schedule", "CRON_TZ=Asia/Tokyo 0 0 29 2 *", "--missed", "1h"])?;
     job(&["pause", "eu/report"])?;
     ensure!(job(&["list"])?.contains("paused"));
+    let plan = ["backfill", "eu/report", "--since=2012-01-01", "--until=2020-12-31", "--dry-run"];
+    ensure!(job(&plan)?.contains("would have 3 times"));
     job(&["backfill", "eu/report", "--since", "2020-02-29", "--until", "2024-02-29"])?;
     eventually("the backfill", || {
         job(&["show", "eu/report"]).ok().filter(|it| it.contains("done"))

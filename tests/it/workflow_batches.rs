@@ -61,6 +61,11 @@ fn a_command_changes_nothing_without_a_selection_and_consent() -> Result<()> {
         ("terminate --tag region=eu --tag region=us --yes", 2, "two values"),
         ("terminate --all --dry-run", 0, "3 instances match"),
         ("terminate a --dry-run", 0, "1 instance matches"),
+        ("list --tag region=eu --tag region=us", 2, "two values"),
+        ("terminate a typo --dry-run", 0, "1 instance matches"),
+        ("terminate a typo --dry-run", 0, "typo: no instance has this id"),
+        ("retry a --dry-run", 0, "a: it is pending, and retry would skip it"),
+        ("pause --all --since 2020-01-31 --dry-run", 0, "3 instances match"),
         ("terminate --name ordr", 3, "nothing was changed"),
         ("terminate --name ordr --yes", 3, "nothing was changed"),
         ("terminate --status pendng --yes", 1, "did you mean pending"),
@@ -77,6 +82,7 @@ fn a_command_changes_nothing_without_a_selection_and_consent() -> Result<()> {
     expect(&node, "suspend --all --tag region=eu", 0, "suspend: 2 done, 0 skipped, 0 failed")?;
     assert_eq!(ids(&node, "suspended")?, "ab");
     expect(&node, "resume a c typo", 1, "resume: 1 done, 1 skipped, 1 failed")?;
+    expect(&node, "resume a c", 0, "The skipped instances were not suspended")?;
     expect(&node, "raise a b packed", 0, "raise: 2 done")?;
     expect(&node, "terminate --name order --yes", 0, "terminate: 3 done")?;
     expect(&node, "purge --all-older-than 0s --dry-run", 0, "3 instances match")?;

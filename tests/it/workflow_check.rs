@@ -65,7 +65,10 @@ fn python_app() -> Result<[OsString; 2]> {
 
 impl Shop {
     fn open(workflows: &[&str]) -> Result<Self> {
-        let node = Start::sidecar("shop").flag("--app-version", "v1").ready()?;
+        Self::on(Start::sidecar("shop").flag("--app-version", "v1").ready()?, workflows)
+    }
+
+    fn on(node: Node, workflows: &[&str]) -> Result<Self> {
         let folder = Folder::new("workflow-check")?;
         let mut shop = Self { node, folder, workflows: workflows.join(" "), worker: None };
         shop.worker = Some(shop.deploy(&shop.node, "old")?);
@@ -181,6 +184,34 @@ fn breaking_changes_are_found_and_harmless_ones_are_not() -> Result<()> {
     assert_eq!(exact["findings"][0]["instanceIDs"], json!(["threshold-5"]), "{exact}");
     assert_eq!(exact["findings"][0]["instances"], 1, "{exact}");
     assert_eq!(report(&mut shop.check("old", &[&from])?, 0)?["instances"], ids.len());
+    Ok(())
+}
+
+#[test]
+fn instances_that_await_repair_are_checked_and_commands_point_to_their_retry() -> Result<()> {
+    let pauses = "{apiVersion: outrigger.dev/v1, kind: Workflow, metadata: {name: timer-added}, scopes: [shop], spec: {onError: pause}}";
+    let node = Start::sidecar("shop").resource("pauses.yaml", pauses).ready()?;
+    let shop = Shop::on(node, &["step-added", "timer-added"])?;
+    for (name, status) in [("step-added", "FAILED"), ("timer-added", "STALLED")] {
+        shop.start(name, name, &json!({"fails": true}))?;
+        wait::within(TIMEOUT, status, || {
+            let instance = shop.node.get(&format!("/v1.0/workflows/dapr/{name}")).ok()?.json();
+            (instance["runtimeStatus"] == status).then_some(())
+        });
+    }
+    let same = report(&mut shop.check("old", &[])?, 0)?;
+    assert_eq!((&same["replayed"], findings(&same).len()), (&json!(2), 0), "{same}");
+    let file = shop.folder.write("export.jsonl", &shop.export()?)?;
+    let from = format!("--from={}", file.display());
+    let failed = report(&mut shop.check("new", &[&from, "--name=step-added"])?, 0)?;
+    assert_eq!(failed["findings"][0]["hasFailed"], true, "{failed}");
+    let both = report(&mut shop.check("new", &[])?, 10)?;
+    assert_eq!(findings(&both).len(), 2, "{both}");
+
+    let resumed = command(&shop.node, &["workflow", "resume", "timer-added"])?.output()?;
+    assert!(!resumed.status.success() && text(&resumed).contains("workflow retry timer-added"));
+    let mut start = command(&shop.node, &["workflow", "start", "hangs", "--id", "step-added"])?;
+    assert!(text(&start.output()?).contains("replaced a failed instance"));
     Ok(())
 }
 

@@ -109,6 +109,7 @@ fn no_file_has_the_data_of_an_encrypted_saga_and_its_key_can_change() -> Result<
 
     let mut node = shop(&app, data.path(), &[("primaryEncryptionKey", &new)]).ready()?;
     has_problem(&node, "workflow-key-missing");
+    ensure!(node.log().contains("as secondaryEncryptionKey"), "{}", node.log());
     let refused = node.get("/v1.0/workflows/dapr/paid")?.json();
     assert_eq!(refused["errorCode"], "ERR_WORKFLOW_ENCRYPTION_KEY_MISSING");
     approve(&node, "open", CARD)?;

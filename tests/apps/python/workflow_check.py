@@ -63,6 +63,8 @@ def steps(ctx, request, change):
         reserved = yield ctx.call_activity('reserve', input=change == 'activity-input')
         if change == 'required-result':
             reserved['warehouse']
+    if request.get('fails'):
+        raise ValueError('a bug')
     if change == 'early-return':
         return
     if change == 'threshold' and request['amount'] > 1_000:

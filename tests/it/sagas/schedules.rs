@@ -84,6 +84,7 @@ fn a_pause_outlasts_a_deploy_that_renames_the_saga_and_changes_its_times() -> Re
     assert!(stdout_of(&new, &["schedule", "list"])?.contains("audit"));
     let refused = new.post("/v1.0-alpha1/schedules/sale/resume", &Value::Null)?;
     assert_eq!(refused.code(), "ERR_SCHEDULE_NOT_FOUND");
+    assert!(refused.text().contains("but sale--night"), "{}", refused.text());
     stdout_of(&new, &["schedule", "resume", "sale--night"])?;
     drop(app.wait_for("/do/a", 1));
     Ok(())
@@ -101,9 +102,16 @@ fn a_backfill_is_paced_survives_a_crash_and_starts_no_time_twice() -> Result<()>
     };
     let mut node = runtime()?;
     stdout_of(&node, &["schedule", "pause", "order"])?;
+    let dry_run = ["--since", "2020-01-01", "--until", "2020-01-31", "--dry-run"];
+    let plan = stdout_of(&node, &[&["schedule", "backfill", "order"][..], &dry_run].concat())?;
+    assert!(plan.contains("would have 31 times"), "{plan}");
+    assert_eq!(shown(&node, "order", |_| true)["controls"]["backfill"], Value::Null);
     assert!(backfill(&node, "2020-03-01")?.contains("of 3 times"));
     let times = app.wait_for("/do/a", 2);
     assert_eq!(shown(&node, "order", |_| true)["controls"]["backfill"]["run"], 2);
+    shown(&node, "order", |it| it["backfillInstances"][1]["runtimeStatus"] == "RUNNING");
+    let listed = stdout_of(&node, &["schedule", "list"])?;
+    assert!(listed.contains("order-20200228T030000Z is RUNNING"), "{listed}");
     assert!(backfill(&node, "2020-03-02").is_err());
     node.kill()?;
     let node = runtime()?;

@@ -5,6 +5,7 @@ use crate::{
     error::WorkflowError,
     hub::Workflows,
     read::current_record,
+    repair::pause,
     tables::{BY_STATUS, Batch, Instance, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS, listed},
     waits::{Awaited, Wait},
 };
@@ -46,7 +47,7 @@ pub enum Obstacle {
     NoWorker,
     /// No process has a worker of this other app, whose activity or child workflow the instance waits for.
     NoWorkerOf(String),
-    /// No connected worker can run the instance, for this reason.
+    /// No connected worker can run the instance, or an error has paused it, for this reason.
     Stalled(String),
     /// This many activities have timed out and still run, so the workers of this process have no room for another.
     Blocked(usize),
@@ -68,7 +69,14 @@ impl fmt::Display for Obstacle {
             Self::NoWorkerOf(app) => {
                 write!(f, "it waits for {app}, and no worker of that app is connected")
             }
-            Self::Stalled(why) => write!(f, "no connected worker can run it: {why}"),
+            Self::Stalled(why) => match pause::error_in(why) {
+                Some(error) => write!(
+                    f,
+                    "an error has paused it, and it needs a retry once the cause is fixed: {}: {}",
+                    error.error_type, error.error_message
+                ),
+                None => write!(f, "no connected worker can run it: {why}"),
+            },
             Self::Blocked(count) => write!(
                 f,
                 "{count} activities that have timed out still occupy the workers: restart the app"

@@ -16,6 +16,8 @@ use std::ops::RangeInclusive;
 
 /// How many next times of a schedule are shown.
 pub const NEXT_TIMES: usize = 5;
+/// The status of a backfill in the response to a dry run.
+pub(crate) const PLANNED: &str = "planned";
 /// The length of a date without a time of day.
 const DATE_BYTES: usize = "2027-01-31".len();
 
@@ -28,6 +30,8 @@ any_case! {
         until: String = "until",
         /// How many of its instances may be unfinished at once, if they may overlap; by default 10. A job makes one call at a time.
         concurrency: u32 = "concurrency",
+        /// With `true`, nothing is started, and the response has the backfill with the status `planned`.
+        dry_run: bool = "dryRun",
     }
 }
 
@@ -56,7 +60,7 @@ pub struct ScheduleControls {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct BackfillProgress {
-    /// `running`, `done` or `cancelled`.
+    /// `running`, `done` or `cancelled`; `planned` in the response to a dry run.
     pub status: String,
     /// Its first time.
     pub first: String,
@@ -101,6 +105,13 @@ impl From<&Controls> for ScheduleControls {
             backfill: controls.backfill.as_ref().map(progress),
             skipped: controls.skipped.iter().rev().map(skipped_times).collect(),
         }
+    }
+}
+
+impl ScheduleControls {
+    /// Shows `backfill` as the result of a dry run.
+    pub fn show_plan(&mut self, backfill: &Backfill) {
+        self.backfill = Some(BackfillProgress { status: PLANNED.to_owned(), ..progress(backfill) });
     }
 }
 

@@ -145,7 +145,13 @@ async fn backfill(
     }
     let range = body.range(&*x.host.world, &job.schedule)?;
     let backfill = Backfill::plan(&job.schedule, steering.known_time(&job), &range, 1);
-    give(x, &name, &Order::Backfill(backfill.map_err(refusal)?)).await
+    let backfill = backfill.map_err(refusal)?;
+    if body.dry_run == Some(true) {
+        let mut shown = schedule_of(&name, Some(&job), &steering);
+        shown.0.controls.show_plan(&backfill);
+        return Ok(shown);
+    }
+    give(x, &name, &Order::Backfill(backfill)).await
 }
 
 async fn order<'a, O>(

@@ -1,6 +1,6 @@
 //! The arguments and the output that `outrigger job` and `outrigger schedule` share.
 
-use crate::api::controls::{BackfillBody, ScheduleControls};
+use crate::api::controls::{BackfillBody, PLANNED, ScheduleControls};
 
 // The range of a backfill.
 #[expect(missing_docs, reason = "clap would show a doc comment as the help of the command")]
@@ -12,8 +12,11 @@ pub struct BackfillArgs {
     /// The last time to include. A date includes the whole day [default: now].
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
+    /// Only count the times.
+    #[arg(long)]
+    dry_run: bool,
     /// Stop the backfill that is in progress.
-    #[arg(long, conflicts_with_all = ["since", "until"])]
+    #[arg(long, conflicts_with_all = ["since", "until", "dry_run"])]
     cancel: bool,
 }
 
@@ -21,8 +24,9 @@ impl BackfillArgs {
     /// The request for the backfill; `None` if the current one is to be cancelled.
     #[must_use]
     pub fn body(self) -> Option<BackfillBody<'static>> {
-        let Self { since, until, cancel } = self;
-        (!cancel).then(|| BackfillBody { since, until, ..BackfillBody::default() })
+        let Self { since, until, dry_run, cancel } = self;
+        let dry_run = dry_run.then_some(true);
+        (!cancel).then(|| BackfillBody { since, until, dry_run, ..BackfillBody::default() })
     }
 }
 
@@ -31,6 +35,12 @@ impl ScheduleControls {
     #[must_use]
     pub fn backfill_summary(&self, name: &str) -> String {
         let Some(it) = &self.backfill else { return format!("{name} has no backfill") };
+        if it.status == PLANNED {
+            return format!(
+                "a backfill of {name} from {} to {} would have {} times; nothing was started",
+                it.first, it.last, it.times
+            );
+        }
         let done = it.run + it.existing;
         format!(
             "the backfill of {name} from {} to {} is {}: {done} of {} times",

@@ -2,7 +2,7 @@
 
 use crate::api::schedules::http::{
     BackfillSchedule, CancelScheduleBackfill, GetSchedule, ListSchedules, PauseSchedule,
-    ResumeSchedule, RunSchedule, SchedulePauseQuery, ShownSchedule,
+    ResumeSchedule, RunSchedule, SchedulePauseQuery, ScheduledInstance, ShownSchedule,
 };
 use outrigger_command::{
     Context,
@@ -153,6 +153,14 @@ fn row(schedule: &ShownSchedule) -> Value {
     }
     if let Some(it) = controls.backfill.as_ref().filter(|it| it.status == "running") {
         notes.push(format!("backfill {} of {}", it.run + it.existing, it.times));
+    }
+    // One that needs an operator says more than the oldest.
+    let is_held = |it: &&ScheduledInstance| {
+        matches!(it.runtime_status.as_deref(), Some("STALLED" | "SUSPENDED"))
+    };
+    let unfinished = &schedule.backfill_instances;
+    if let Some(it) = unfinished.iter().find(is_held).or(unfinished.first()) {
+        notes.push(format!("{} is {}", it.id, it.runtime_status.as_deref().unwrap_or_default()));
     }
     if let Some(skipped) = controls.skipped.first()
         && last.is_none_or(|last| last.time < skipped.until)

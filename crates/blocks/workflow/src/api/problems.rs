@@ -198,10 +198,11 @@ impl Search<'_> {
                 let since_us = failing_since(&instance, &events, &activity, times);
                 Some(problem(Severity::Error, "activity-failing", &what, since_us).cause(error))
             }
-            Some(why) => Some(
-                problem(Severity::Error, "workflow-stuck", "is stuck", instance.updated_us)
-                    .cause(why.to_string()),
-            ),
+            Some(why) => {
+                let stuck =
+                    problem(Severity::Error, "workflow-stuck", "is stuck", instance.updated_us);
+                Some(self.with_retry(stuck.cause(why.to_string()), id, &instance))
+            }
             None => self.hanging(&instance).map(|(number, since_us)| {
                 let what = format!(
                     "has an activity, {}, that does not end",
@@ -212,6 +213,14 @@ impl Search<'_> {
                     .cause(format!("a worker took it {minutes} minutes ago, and has not answered"))
             }),
         })
+    }
+
+    /// Makes a retry the next step of `problem`, if an error has paused the instance.
+    fn with_retry(&self, problem: ListedProblem, id: &str, instance: &Instance) -> ListedProblem {
+        if !self.runs || !instance.needs_repair() {
+            return problem;
+        }
+        problem.next(command_line("workflow retry", &[id], Some(owner_of(self.app))))
     }
 
     /// An activity that another app has requested has no record. Returns one with its claim, and the caller and its event; `None`

@@ -5,7 +5,7 @@ use super::{
     operation::{fault, find},
     parameters::AppQuery,
 };
-use crate::{Retry, RetryError};
+use crate::{Retry, RetryError, Workflows};
 use outrigger_server::{
     clock::instant,
     errors::{Fault, malformed},
@@ -90,13 +90,42 @@ async fn retry(
         spares_refusals: false,
         if_failed_by_us: body.if_failed_by.as_deref().map(end_of_millisecond).transpose()?,
     };
-    let retried = workflows.retry(&id, retry).await.map_err(|error| retry_fault(&id, &error))?;
+    let retried = match workflows.retry(&id, retry).await {
+        Ok(retried) => retried,
+        // A request that is made to be repeated must learn that it has had its effect.
+        Err(error @ RetryError::NotFailed(_)) if body.if_failed_by.is_none() => {
+            let refusal = Box::pin(paused_child(&workflows, &id)).await;
+            return Err(refusal.unwrap_or_else(|| retry_fault(&id, &error)));
+        }
+        Err(error) => return Err(retry_fault(&id, &error)),
+    };
     Ok(Json(RetriedWorkflow {
         id: id.into_owned(),
         steps: retried.steps,
         relatives: retried.relatives,
         dropped_events: retried.dropped_events,
     }))
+}
+
+/// The refusal for an instance that looks healthy, but has a paused descendant. That one is not retried in its place, since
+/// `from` and `result` are about the steps of the instance that is named.
+async fn paused_child(workflows: &Workflows, id: &str) -> Option<Fault> {
+    const NAMED_MAX: usize = 5;
+    let paused = workflows.paused_descendants(id).await.ok().filter(|it| !it.is_empty())?;
+    let mut names = Vec::new();
+    for (app, child) in paused.iter().take(NAMED_MAX) {
+        let place =
+            if app == workflows.app() { String::new() } else { format!(" of the app {app}") };
+        names.push(format!("{child:?}{place}"));
+    }
+    if paused.len() > NAMED_MAX {
+        names.push(format!("and {} more", paused.len() - NAMED_MAX));
+    }
+    let names = names.join(", ");
+    let message = format!(
+        "{id:?} is not retried: it has not failed, but waits for child workflows that an error has paused: retry {names}"
+    );
+    Some(Fault::new(&codes::WORKFLOW_RETRY_REFUSED, message))
 }
 
 /// The last microsecond of a timestamp. Responses have times in milliseconds, and a client sends such a time back.

@@ -33,7 +33,7 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Direction, KeyRange, Level, Space, StoreFault, TransactError, Tx};
 use outrigger_server::quotes::{self, ERASED};
 use outrigger_work::{Limit, Scan, idempotency::Receipt, rewrite};
-use selection::Selection;
+use selection::{LeftOut, Selection};
 use std::time::Duration;
 use tables::{PLANS, PROGRESS};
 
@@ -96,8 +96,12 @@ impl Workflows {
     }
 
     /// How many instances a batch with this plan would take.
-    pub(crate) async fn count_for(&self, plan: &Plan) -> Result<Count, BatchError> {
-        Selection::of(plan)?.count(self).await
+    pub(crate) async fn count_for(&self, plan: &Plan) -> Result<(Count, LeftOut), BatchError> {
+        let selection = Selection::of(plan)?;
+        if plan.ids.is_empty() {
+            return Ok((selection.count(self).await?, LeftOut::new()));
+        }
+        Ok(selection.count_named(self).await?)
     }
 
     /// Stores a batch, and `receipt` in the same commit. A process of the app then runs it.

@@ -7,6 +7,7 @@ use super::{
 use crate::{
     Count, Filter, Order,
     access::{Action, Subject},
+    api::status,
     error::WorkflowError,
     hub::Workflows,
     read::record,
@@ -22,6 +23,10 @@ use std::time::Duration;
 /// How long counting goes on, and how many instances it reads at a time.
 const COUNT_WITHIN: Duration = Duration::from_secs(5);
 const COUNT_PAGE: usize = 1_000;
+const LEFT_OUT_MAX: usize = 10;
+
+/// The first ids of a plan that its action would not change, each with the reason.
+pub(super) type LeftOut = Vec<(String, String)>;
 
 pub(super) struct Selection<'a> {
     plan: &'a Plan,
@@ -119,6 +124,41 @@ impl<'a> Selection<'a> {
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Counts the ids of the plan whose instances the action would change.
+    pub(super) async fn count_named(
+        &self,
+        workflows: &Workflows,
+    ) -> Result<(Count, LeftOut), WorkflowError> {
+        let world = &**workflows.0.world();
+        let deadline = Deadline::after(world, COUNT_WITHIN);
+        let mut count = Count { instances: 0, is_complete: true };
+        let mut left_out = LeftOut::new();
+        for id in &self.plan.ids {
+            if deadline.expired(world.mono()) {
+                count.is_complete = false;
+                break;
+            }
+            let Selected { engine, id, instance } = named(workflows, id).await?;
+            engine.0.authorize_for(Action::Get, instance.as_ref()).await?;
+            let why = match &instance {
+                Some(instance) if self.plan.applies_to(engine, instance) => {
+                    count.instances += 1;
+                    continue;
+                }
+                Some(instance) => format!(
+                    "it is {}, and {} would skip it",
+                    status(instance).to_lowercase(),
+                    self.plan.verb().name()
+                ),
+                None => "no instance has this id".to_owned(),
+            };
+            if left_out.len() < LEFT_OUT_MAX {
+                left_out.push((id, why));
+            }
+        }
+        Ok((count, left_out))
     }
 
     /// Up to `size` instances after the position `after`. An instance keeps its position whatever happens to it.

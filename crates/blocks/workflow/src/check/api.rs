@@ -22,13 +22,13 @@ use std::time::Duration;
 const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
 
 routes! {
-    /// Lists the open instances, grouped by their path through the workflow, with the histories of a few of each. A path can be on several pages.
+    /// Lists the open instances, and the failed ones that a retry would replay, grouped by their path through the workflow, with the histories of a few of each. A path can be on several pages.
     ListWorkflowPaths: Read GET ALPHA1 "workflows/paths" {
         query: PathsQuery,
         answer: Json<WorkflowPaths>,
         handler: paths,
     }
-    /// Returns the history of an open instance as workers get it.
+    /// Returns the history of an open or failed instance as workers get it.
     GetWorkflowRecording: Read GET ALPHA1 "workflows/{component}/{id}/recording" {
         query: AppQuery,
         answer: Json<Recording>,
@@ -119,7 +119,7 @@ async fn recording(
     let workflows = find(x.host, request.query().app_id.get())?;
     let found = workflows.recording(&id).await.map_err(|error| unread(&error))?;
     found.map(Json).ok_or_else(|| {
-        let message = format!("no open instance of a workflow in code has the id {id:?}");
+        let message = format!("no instance that code would replay has the id {id:?}");
         Fault::new(&codes::WORKFLOW_NOT_FOUND, message)
     })
 }

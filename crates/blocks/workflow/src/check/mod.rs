@@ -60,8 +60,8 @@ fn excuse_of(id: &str) -> u64 {
 impl Workflows {
     /// Replays the open instances on the workers of this process, and returns the first paths that their code does not get through.
     ///
-    /// It leaves out what says nothing about that code: instances that are `excused` or stalled already, and those whose first
-    /// turn is due, which may fail for their input with any code.
+    /// It leaves out what says nothing about that code: instances that are `excused` or cannot be replayed already, and those whose first
+    /// turn is due, which may fail for their input with any code. Failed ones are left out too, since nobody may ever retry them.
     ///
     /// # Errors
     /// When no worker connects, or the store cannot be read.
@@ -118,7 +118,9 @@ impl Workflows {
     pub async fn fails_too(&self, suspect: &Suspect) -> Result<bool, CheckError> {
         for id in &suspect.ids {
             // It has ended meanwhile.
-            let Some(recording) = self.recording(id).await? else { continue };
+            let Some(recording) = self.recording(id).await?.filter(|it| !it.has_failed) else {
+                continue;
+            };
             let verdict = self.verdict_on(&recording).await?;
             // These workers have other work, so they may just have been busy.
             if verdict.is_none_or(|it| it.is_fatal() && !suspect.is_fatal) {

@@ -231,7 +231,9 @@ impl Profile {
         let version = version.unwrap_or_default();
         let mut path = with_text(with_text(outcomes, &recording.workflow_name), version.name());
         path = version.patches.iter().fold(path, |path, patch| with_text(path, patch));
-        let flags = [recording.is_new, recording.needs_turn, recording.is_stalled].map(u64::from);
+        let flags =
+            [recording.is_new, recording.needs_turn, recording.is_stalled, recording.has_failed]
+                .map(u64::from);
         Ok(steps.into_values().chain(flags).fold(path, with_number))
     }
 

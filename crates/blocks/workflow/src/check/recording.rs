@@ -5,17 +5,19 @@ use crate::{
     error::WorkflowError,
     history::{self, decoded},
     hub::Workflows,
+    replay_check::end_of_last_turn,
     tables::{INSTANCES, Instance, Keys, STARTS},
+    vault::Lack,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use outrigger_keyspace::{Level, Snapshot, StoreFault};
-use outrigger_proto::workflows::HistoryEvent;
+use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use prost::Message as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// The history of an open instance, as workers get it.
+/// The history of an open or failed instance, as workers get it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "WorkflowRecording")]
@@ -38,9 +40,12 @@ pub struct Recording {
     /// Whether a turn is due without a new event, so that the code may ask for steps that are not stored.
     #[serde(default)]
     pub(crate) needs_turn: bool,
-    /// Whether the deployed code cannot run it.
+    /// Whether the deployed code cannot replay it. An instance that an error has paused after its first turn can be replayed.
     #[serde(default)]
     pub(crate) is_stalled: bool,
+    /// Whether it has failed. The events then end before the turn that has failed, where a retry goes on.
+    #[serde(default)]
+    pub(crate) has_failed: bool,
 }
 
 /// A protocol-buffer message, which JSON has in Base64.
@@ -60,8 +65,39 @@ impl<'de> Deserialize<'de> for Encoded {
     }
 }
 
+impl Instance {
+    /// Whether code will have to replay it: it is open, or may be retried. A refusal is final, and the archive is too slow for a scan.
+    pub(super) fn may_be_replayed(&self) -> bool {
+        let is_refusal = || self.error().is_some_and(|error| error.is_declined);
+        !self.has_ended() || self.has_failed() && !self.is_archived() && !is_refusal()
+    }
+
+    /// See [`Recording::is_stalled`]. The turn in which an error has paused an instance is not in its history.
+    pub(super) fn cannot_be_replayed(&self) -> bool {
+        let is_paused = self.failure.is_some() && !self.is_new;
+        self.is_stalled && !is_paused && !self.has_ended()
+    }
+}
+
+/// The events of a failed instance before the turn that has ended it. None if this process lacks their key.
+async fn before_failure(snapshot: &dyn Snapshot, keys: &Keys) -> Result<Vec<Bytes>, StoreFault> {
+    let mut events = match history::encoded(snapshot, keys).await {
+        Err(fault) if Lack::of(&fault).is_some() => Vec::new(),
+        events => events?,
+    };
+    let mut is_before_end = false;
+    while let Some(event) = events.pop() {
+        match decoded(&event)?.event_type {
+            Some(EventType::ExecutionCompleted(_)) => is_before_end = true,
+            Some(EventType::WorkflowStarted(_)) if is_before_end => break,
+            _ => {}
+        }
+    }
+    Ok(events)
+}
+
 impl Recording {
-    /// Reads an instance with its record. `None` unless it is open.
+    /// Reads an instance with its record. `None` if no code will replay anything of it.
     pub(super) async fn read(
         snapshot: &dyn Snapshot,
         keys: &Keys,
@@ -69,12 +105,18 @@ impl Recording {
         let found = snapshot.get_many(&[keys.record.clone(), keys.start()]).await?;
         let [record, start] = <[_; 2]>::try_from(found).unwrap_or_default();
         let record = record.map(|value| INSTANCES.decode(value.bytes)).transpose()?;
-        let Some(record) = record.filter(|record| !record.has_ended()) else { return Ok(None) };
-        let events = if record.is_new {
+        let Some(record) = record.filter(Instance::may_be_replayed) else { return Ok(None) };
+        let has_failed = record.has_failed();
+        let events = if has_failed {
+            before_failure(snapshot, keys).await?
+        } else if record.is_new {
             start.map(|start| STARTS.decode(start.bytes)).transpose()?.unwrap_or_default().events
         } else {
             history::encoded(snapshot, keys).await?
         };
+        if has_failed && end_of_last_turn(&events)? == 0 {
+            return Ok(None);
+        }
         let recording = Self {
             id: keys.instance.clone(),
             workflow_name: record.name.clone(),
@@ -82,7 +124,8 @@ impl Recording {
             ancestry: record.ancestry.as_ref().map(|it| Encoded(it.encode_to_vec().into())),
             is_new: record.is_new,
             needs_turn: record.needs_turn,
-            is_stalled: record.is_stalled,
+            is_stalled: record.cannot_be_replayed(),
+            has_failed,
         };
         Ok(Some((record, recording)))
     }
@@ -105,7 +148,7 @@ impl Recording {
 }
 
 impl Workflows {
-    /// The recording of an instance; `None` unless it is open.
+    /// The recording of an instance; `None` unless it is open, or a retry would replay it.
     pub(crate) async fn recording(&self, id: &str) -> Result<Option<Recording>, WorkflowError> {
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
         let found = Recording::read(&*snapshot, &Keys::new(&self.0.app, id)).await?;

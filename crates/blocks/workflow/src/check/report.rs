@@ -62,20 +62,31 @@ pub struct Finding {
     pub(crate) is_upper_bound: bool,
     /// Whether the deployed code cannot run them either.
     pub(crate) was_stalled: bool,
+    /// Whether they have failed, so that the code matters only to their retry.
+    pub(crate) has_failed: bool,
     #[serde(rename = "instanceIDs")]
     pub(crate) ids: Vec<String>,
 }
 
 impl Finding {
+    /// Whether a deploy of the code would stop instances that can go on now.
+    pub(crate) fn fails_check(&self) -> bool {
+        !self.was_stalled && !self.has_failed
+    }
+
     /// Such as `up to 12 instances of order diverge at step 2 (the activity charge)`.
     pub(crate) fn headline(&self) -> String {
         let bound = if self.is_upper_bound { "up to " } else { "" };
-        let stalled = if self.was_stalled { "stalled " } else { "" };
+        let state = match (self.has_failed, self.was_stalled) {
+            (true, _) => "failed ",
+            (false, true) => "stalled ",
+            (false, false) => "",
+        };
         let (noun, verb) =
             if self.instances == 1 { ("instance", "diverges") } else { ("instances", "diverge") };
         let Self { instances, workflow_name, divergence, .. } = self;
         format!(
-            "{bound}{instances} {stalled}{noun} of {workflow_name:.200} {verb} {}",
+            "{bound}{instances} {state}{noun} of {workflow_name:.200} {verb} {}",
             divergence.place
         )
     }
@@ -94,6 +105,8 @@ impl fmt::Display for Finding {
 pub(crate) struct Report {
     /// The open instances that were checked.
     pub(crate) instances: u64,
+    /// The failed ones.
+    pub(crate) failed_instances: u64,
     pub(crate) paths: u64,
     /// How many instances were replayed for them.
     pub(crate) replayed: u64,
@@ -103,7 +116,11 @@ pub(crate) struct Report {
 impl Report {
     /// Adds the `verdicts` on the first samples of `path`.
     pub(crate) fn add(&mut self, path: &WorkflowPath, verdicts: &[Option<Divergence>]) {
-        self.instances += path.instances;
+        if path.samples.first().is_some_and(|sample| sample.has_failed) {
+            self.failed_instances += path.instances;
+        } else {
+            self.instances += path.instances;
+        }
         self.paths += 1;
         self.replayed += verdicts.len() as u64;
         // They are counted where the first sample diverges.
@@ -118,6 +135,7 @@ impl Report {
                     && it.divergence.place == divergence.place
                     && it.divergence.kind == divergence.kind
                     && it.was_stalled == sample.is_stalled
+                    && it.has_failed == sample.has_failed
             };
             let at = self.findings.iter().position(is_same).unwrap_or(self.findings.len());
             if at == self.findings.len() {
@@ -127,6 +145,7 @@ impl Report {
                     instances: 0,
                     is_upper_bound: false,
                     was_stalled: sample.is_stalled,
+                    has_failed: sample.has_failed,
                     ids: Vec::new(),
                 });
             }

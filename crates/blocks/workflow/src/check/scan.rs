@@ -1,4 +1,4 @@
-//! Reads the open instances of an app, a page at a time. Sagas are not among them: an instance keeps its definition.
+//! Reads the open and the failed instances of an app, a page at a time. Sagas are not among them: an instance keeps its definition.
 
 use super::{paths::Paths, recording::Recording};
 use crate::{
@@ -12,14 +12,15 @@ use outrigger_keyspace::Level;
 use outrigger_proto::workflows::OrchestrationStatus as Status;
 
 /// In the order in which instances usually go through them, so that one that moves on during a scan is still met.
-const OPEN: [Status; 4] = [Status::Pending, Status::Running, Status::Suspended, Status::Stalled];
+const STATUSES: [Status; 5] =
+    [Status::Pending, Status::Running, Status::Suspended, Status::Stalled, Status::Failed];
 /// A page ends after this many instances, or after this many bytes of their histories.
 const PAGE_INSTANCES: usize = 4_096;
 const PAGE_BYTES: usize = 32 << 20;
 /// How many histories are read at once.
 const READS_AT_ONCE: usize = 16;
 
-/// Which of the open instances are wanted.
+/// Which of the instances are wanted.
 pub(crate) struct Selection<'a> {
     /// Only those of this workflow.
     pub(crate) name: Option<&'a str>,
@@ -30,20 +31,20 @@ pub(crate) struct Selection<'a> {
 impl Selection<'_> {
     fn includes(&self, record: &Instance) -> bool {
         // No code gets through the history until the retried steps have ended.
-        if !record.gaps().is_empty() {
+        if !record.gaps().is_empty() || !record.may_be_replayed() {
             return false;
         }
         let is_scheduled = record.timers.iter().any(|timer| timer.number == START_TIMER);
         let is_starting = record.is_new && !is_scheduled && !record.is_queued();
-        let proves_nothing = record.is_stalled || is_starting;
+        let proves_nothing = record.cannot_be_replayed() || record.has_ended() || is_starting;
         self.name.is_none_or(|name| name == record.name) && !(self.is_for_rollout && proves_nothing)
     }
 }
 
-/// The index into [`OPEN`], and the last id, of a position.
+/// The index into [`STATUSES`], and the last id, of a position.
 fn parse(position: &str) -> Option<(usize, String)> {
     let (status, id) = position.split_once(':')?;
-    Some((status.parse().ok().filter(|status| *status < OPEN.len())?, id.to_owned()))
+    Some((status.parse().ok().filter(|status| *status < STATUSES.len())?, id.to_owned()))
 }
 
 impl Workflows {
@@ -60,7 +61,9 @@ impl Workflows {
         };
         let mut instances = 0;
         let mut bytes = 0;
-        while let Some(wanted) = OPEN.get(status) {
+        let is_wanted =
+            |status: &&Status| !(selection.is_for_rollout && **status == Status::Failed);
+        while let Some(wanted) = STATUSES.get(status).filter(is_wanted) {
             let (listed, has_more) =
                 self.list((Order::Id, Some(&last)), PAGE_INSTANCES, Some(*wanted)).await?;
             let snapshot = self.0.space.snapshot(Level::Linearizable).await?;

@@ -14,7 +14,7 @@ mod storage;
 
 use crate::api::{
     http::{GetWorkflow, GetWorkflowHistory, RaiseEventWorkflow, RerunWorkflow},
-    messages::{RerunBody, StartedWorkflow},
+    messages::{RerunBody, StartedWorkflow, WorkflowStatus},
     parameters::{StatusQuery, SuspendQuery, Tags},
 };
 use crate::batch::Verb;
@@ -90,6 +90,7 @@ enum WorkflowCommand {
     },
     Check(Box<check::CheckArgs>),
     /// Print one instance with its input, output, tags and error, and what it waits for.
+    #[command(alias = "get")]
     Show {
         /// The instance.
         id: String,
@@ -106,9 +107,10 @@ enum WorkflowCommand {
     Queues(queues::QueuesArgs),
     #[command(alias = "run")]
     Start(start::StartArgs),
-    #[command(alias = "raise-event")]
+    #[command(alias = "raise-event", alias = "signal")]
     Raise(control::RaiseArgs),
     /// Suspend instances.
+    #[command(alias = "pause")]
     Suspend(control::SuspendArgs),
     /// Resume suspended instances.
     Resume(control::SuspendArgs),
@@ -272,6 +274,12 @@ where
     Ok(())
 }
 
+/// The instance, for a better message. `None` if it cannot be read, which is for the request that follows to report.
+async fn look_up(client_args: &ClientArgs, context: &Context, id: &str) -> Option<WorkflowStatus> {
+    let client = client_args.runtime.client(context).ok()?;
+    GetWorkflow::call(&client, [COMPONENT, id]).send(&what(id)).await.ok()
+}
+
 /// What to say in place of a success if the instance is known to have ended: the API then accepts a request and does nothing.
 async fn ended(
     client_args: &ClientArgs,
@@ -279,8 +287,7 @@ async fn ended(
     id: &str,
     is_event: bool,
 ) -> Option<String> {
-    let client = client_args.runtime.client(context).ok()?;
-    let found = GetWorkflow::call(&client, [COMPONENT, id]).send(&what(id)).await.ok()?;
+    let found = look_up(client_args, context, id).await?;
     let status = found.runtime_status.to_lowercase();
     if is_event && status == "failed" && !found.is_saga {
         return Some(format!("{id} has failed, so the event is kept for its retry"));

@@ -29,7 +29,12 @@ pub(crate) use reopen::history_writes;
 pub(crate) use requests::send_again;
 pub(crate) use steps::outcome_of;
 
-use crate::{access::Action, hub::Workflows, tables::Instance};
+use crate::{
+    access::Action,
+    error::WorkflowError,
+    hub::Workflows,
+    tables::{Instance, Keys},
+};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::workflows::{OrchestrationStatus, TaskFailureDetails};
@@ -198,6 +203,24 @@ impl Workflows {
                 None => engine.retry_code(id, &instance, retry).await,
             }
         })
+    }
+
+    /// The app and the id of each descendant of the instance `id` that an error has paused, if the instance waits for a child.
+    pub(crate) async fn paused_descendants(
+        &self,
+        id: &str,
+    ) -> Result<Vec<(String, String)>, WorkflowError> {
+        let engine = self.clone().holding(id).await?;
+        let instance = engine.existing(id, Action::Get).await?;
+        if instance.has_ended() || instance.children.is_empty() {
+            return Ok(Vec::new());
+        }
+        let if_paused = |keys: Keys, record: Instance| {
+            let is_paused = record.needs_repair() && !record.has_ended();
+            std::future::ready(Ok(is_paused.then(|| keys.pair())))
+        };
+        let found = engine.visit_descendants((id, &instance), Action::Get, if_paused).await?;
+        Ok(found.into_iter().flatten().collect())
     }
 
     async fn retry_code(

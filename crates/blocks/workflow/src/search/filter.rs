@@ -164,6 +164,9 @@ pub(crate) fn status_named(word: &str) -> Result<OrchestrationStatus, UnknownSta
         return Ok(*status);
     }
     let advice = match nearest(word, STATUSES.map(|(name, _)| name)) {
+        _ if word.eq_ignore_ascii_case("paused") => {
+            "use stalled for instances that an error has paused, or suspended".into()
+        }
         Some(meant) => format!("did you mean {meant}?"),
         None => "use pending, running, suspended, stalled, completed, failed or terminated".into(),
     };

@@ -8,7 +8,9 @@ use crate::{
 use futures_util::StreamExt;
 use outrigger_kernel::World;
 use outrigger_proto::workflows::{WorkflowAction, workflow_action::WorkflowActionType as Action};
+use outrigger_resources::saga::Options;
 use std::collections::HashMap;
+use std::sync::Arc;
 
 /// What the new code does where the old one asks for its activity.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -136,4 +138,29 @@ async fn instances_that_the_old_code_cannot_replay_either_are_excused() {
     }
     let excused: Vec<u64> = suspects.iter().flat_map(Suspect::excuses).collect();
     assert_eq!(new.suspects(&excused).await.unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_instance_holds_a_rollout_and_a_failed_one_has_a_recording() {
+    for pauses_on_error in [true, false] {
+        let setup = Setup::new();
+        let deployed = setup.without_worker(i64::MAX);
+        let mut options = Options::default();
+        options.pauses_on_error = pauses_on_error;
+        deployed.set_options([("order".to_owned(), options)]);
+        setup.repairable(&deployed, &Arc::default());
+        for (id, script) in [("late", "a bad"), ("at-once", "bug"), ("refused", "a declined")] {
+            deployed.start(start(id, "order", script)).await.unwrap();
+        }
+        setup.pass(10).await;
+        let late = deployed.recording("late").await.unwrap().unwrap();
+        assert_eq!((late.is_stalled, late.has_failed), (false, !pauses_on_error));
+        assert!(deployed.recording("at-once").await.unwrap().is_none_or(|it| it.is_stalled));
+        assert!(deployed.recording("refused").await.unwrap().is_none());
+        // The code that has the bug agrees with what is replayed.
+        assert_eq!(deployed.replay(&late, Default::default()).await, Ok(None));
+        let suspects = candidate(&setup, Code::Lacks).suspects(&[]).await.unwrap();
+        let ids = Vec::from_iter(suspects.into_iter().flat_map(|it| it.ids));
+        assert_eq!(ids, Vec::from_iter(pauses_on_error.then_some("late")));
+    }
 }

@@ -161,6 +161,8 @@ async fn a_runtime_with_a_wrong_key_or_none_runs_nothing_and_loses_nothing() {
         second.raise("old", "go", Some(SECRET.to_owned())).await.unwrap();
         setup.pass(60).await;
         assert_eq!(problems(&second), ["workflow-key-missing"]);
+        let next = second.0.vault.problems().remove(0).next;
+        assert!(next.starts_with("add the key") && next.ends_with("EncryptionKey"), "{next}");
         assert_eq!(*setup.log.runs.lock().unwrap(), 1);
         assert_eq!(lack(second.history("old").await), Some(Lack::Key));
         assert!(!setup.shows_secret().await);

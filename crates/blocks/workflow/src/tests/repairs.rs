@@ -3,10 +3,11 @@
 use super::{Setup, encryption::keys, repairable::Code, start};
 use crate::{
     Filter, Instance, Limit, Limits, Obstacle, Retention, Retried, Retry, RetryError, Until,
-    WorkflowBlock, WorkflowError, Workflows, api::status,
+    WorkflowBlock, WorkflowError, Workflows,
+    api::{problems::problems, status},
 };
 use outrigger_resources::{WorkflowAccessPolicy, saga::Options};
-use outrigger_server::recovery::Recovery;
+use outrigger_server::{problems::Apps, recovery::Recovery};
 use std::{sync::Arc, time::Duration};
 
 /// The app `shop` with one worker.
@@ -335,6 +336,13 @@ async fn a_paused_child_shows_its_error_and_goes_on_after_a_deploy() {
     assert_eq!(shop.record("a:0000").await.failure.unwrap().error_type, "KeyError");
     let stuck = shop.workflows.stuck().await.unwrap().0;
     assert!(matches!(&stuck[0].why, Obstacle::Stalled(why) if why.ends_with("KeyError: currency")));
+    let running = ["shop".to_owned()].into();
+    let listed = problems(&shop.workflows, &Apps::default(), &running).await.unwrap();
+    let listed = listed.iter().find(|it| it.kind == "workflow-stuck").unwrap();
+    assert!(listed.cause.starts_with("an error has paused it"), "{listed:?}");
+    assert!(listed.next.starts_with("outrigger workflow retry"), "{listed:?}");
+    let paused = shop.workflows.paused_descendants("a").await.unwrap();
+    assert_eq!(paused, [("shop".to_owned(), "a:0000".to_owned())]);
     shop.code.fix();
     shop.setup.repairable(&shop.workflows, &shop.code);
     assert_eq!(shop.output().await, "a b");

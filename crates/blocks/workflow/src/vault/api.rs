@@ -1,6 +1,6 @@
 //! The routes of encryption and the archive, their errors, and what `outrigger doctor` says about them.
 
-use super::{Lack, Vault, archiver::Task, reason};
+use super::{KEY_MISSING, Lack, Vault, archiver::Task, reason};
 use crate::{
     api::{codes, fault, find},
     hub::locked,
@@ -112,7 +112,7 @@ impl Vault {
             );
             let what = "a runtime runs no workflows and no sagas";
             let listed = problem(Severity::Error, "workflow-key-missing", what);
-            problems.push(listed.cause(cause).next("outrigger check"));
+            problems.push(listed.cause(cause).next(self.remedy_for(key)));
         }
         let waiting = locked(&self.keys.waiting);
         if let Some((_, first)) = waiting.instances.first() {
@@ -121,7 +121,12 @@ impl Vault {
                 count => format!("{count} workflows wait, such as {first}"),
             };
             let listed = problem(Severity::Error, "workflow-unreadable", &what);
-            problems.push(listed.cause(waiting.reason.clone()).next("outrigger check"));
+            let next = if waiting.reason.starts_with(KEY_MISSING) {
+                "add that key to the workflow component as secondaryEncryptionKey"
+            } else {
+                "outrigger check"
+            };
+            problems.push(listed.cause(waiting.reason.clone()).next(next));
         }
         let now = self.stored.world().wall();
         for (task, (since, cause)) in &*locked(&self.failures) {

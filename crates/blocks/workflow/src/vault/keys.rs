@@ -129,7 +129,14 @@ impl Vault {
         if known.generation == generation {
             known.sealers = Some(Arc::clone(&sealers));
             let missing = sealers.get(&self.app).filter(|sealer| sealer.key.is_none());
-            self.keys.missing.send_replace(missing.map(|sealer| sealer.name.clone()));
+            let before = self.keys.missing.send_replace(missing.map(|sealer| sealer.name.clone()));
+            if let Some(sealer) = missing.filter(|it| before.as_ref() != Some(&it.name)) {
+                tracing::error!(
+                    app = self.app,
+                    remedy = self.remedy_for(&sealer.name),
+                    "this runtime runs no workflows and no sagas, since it lacks their key"
+                );
+            }
         }
         Ok(sealers)
     }
@@ -158,6 +165,13 @@ impl Vault {
         };
         let deadline = Deadline::after(&**self.stored.world(), COMMIT_WITHIN);
         self.stored.transact(deadline, body).await.map(drop).map_err(TransactError::into_error)
+    }
+
+    /// What an operator does if this process lacks the `key` in use.
+    pub(super) fn remedy_for(&self, key: &str) -> String {
+        let has_primary = self.storage.borrow().primary.is_some();
+        let setting = if has_primary { "secondaryEncryptionKey" } else { "primaryEncryptionKey" };
+        format!("add the key {key:?} to the workflow component as {setting}")
     }
 
     /// Whether the app's own rows are encrypted, as far as this process knows.

@@ -24,7 +24,7 @@ use outrigger_server::{
     http::{Exchange, Operation, Request, answer::Json, query::Parameter},
     parameters, routes,
 };
-use outrigger_workflow::api;
+use outrigger_workflow::{Instance, api};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, time::Duration};
@@ -33,6 +33,8 @@ use std::{borrow::Cow, time::Duration};
 const CONCURRENCY: u32 = 10;
 /// The most that a request may ask for. Each of them is read before each start.
 const CONCURRENCY_MAX: u32 = 100;
+/// How many schedules the error for an unknown name lists.
+const NAMED_MAX: usize = 10;
 /// How long the request for a run waits for its instance.
 const STARTED_WITHIN: Duration = Duration::from_secs(2);
 
@@ -146,6 +148,9 @@ pub struct ShownSchedule {
     /// The instance that it has started last, apart from backfills.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_instance: Option<ScheduledInstance>,
+    /// The unfinished instances of its backfills, the oldest first. Further times may wait for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backfill_instances: Vec<ScheduledInstance>,
     /// Its pause, its backfill, and what it has skipped.
     pub controls: ScheduleControls,
 }
@@ -222,11 +227,20 @@ async fn declared(host: &Host, app_id: &Parameter) -> Result<Vec<Declared>, Faul
 }
 
 async fn find(host: &Host, app_id: &Parameter, name: &str) -> Result<Declared, Fault> {
-    let found = declared(host, app_id).await?.into_iter().find(|it| it.name == name);
-    found.ok_or_else(|| {
-        let message = format!("the app {} has no schedule {name}", host.app_id);
-        Fault::new(&codes::SCHEDULE_NOT_FOUND, message)
-    })
+    let mut all = declared(host, app_id).await?;
+    if let Some(at) = all.iter().position(|it| it.name == name) {
+        return Ok(all.swap_remove(at));
+    }
+    // The schedules of a workflow with that name come first.
+    all.sort_by_key(|it| it.workflow != name);
+    let names = Vec::from_iter(all.iter().take(NAMED_MAX).map(|it| it.name.as_str())).join(", ");
+    let others = match all.len() {
+        0 => String::new(),
+        1..=NAMED_MAX => format!(", but {names}"),
+        count => format!(", but {names} and {} more", count - NAMED_MAX),
+    };
+    let message = format!("the app {} has no schedule {name}{others}", host.app_id);
+    Err(Fault::new(&codes::SCHEDULE_NOT_FOUND, message))
 }
 
 impl Declared {
@@ -256,17 +270,30 @@ impl Declared {
         given.map_err(|error| store_fault(error.into_error()))?.0.map_err(refusal)
     }
 
+    fn scheduled(&self, time: Wall, instance: Option<&Instance>) -> ScheduledInstance {
+        ScheduledInstance {
+            id: self.identity.instance_id(time),
+            time: shown_time(time),
+            runtime_status: instance.map(|instance| api::status(instance).to_owned()),
+        }
+    }
+
     async fn shown(self, host: &Host) -> Result<ShownSchedule, Fault> {
         let (ledger, due) = self.read().await.map_err(store_fault)?;
         let mut last_instance = None;
         if let Some(time) = ledger.last_ms.map(Wall) {
             let workflows = api::find(host, None)?;
             let found = self.identity.instance(&workflows, time).await.map_err(store_fault)?;
-            last_instance = Some(ScheduledInstance {
-                id: self.identity.instance_id(time),
-                time: shown_time(time),
-                runtime_status: found.map(|(_, instance)| api::status(&instance).to_owned()),
-            });
+            last_instance =
+                Some(self.scheduled(time, found.as_ref().map(|(_, instance)| instance)));
+        }
+        let mut backfill_instances = Vec::new();
+        for time in ledger.backfilling_ms.iter().copied().map(Wall) {
+            let workflows = api::find(host, None)?;
+            let found = self.identity.instance(&workflows, time).await.map_err(store_fault)?;
+            if let Some((_, instance)) = found.filter(|(_, instance)| !instance.has_ended()) {
+                backfill_instances.push(self.scheduled(time, Some(&instance)));
+            }
         }
         let mut next_times = Vec::new();
         if let Ok(schedule) = Schedule::parse(&self.text)
@@ -290,6 +317,7 @@ impl Declared {
             next_times,
             waiting: ledger.waiting_ms.len(),
             last_instance,
+            backfill_instances,
             controls: (&ledger.controls).into(),
         })
     }
@@ -380,6 +408,11 @@ async fn backfill(
     let (_, due) = schedule.read().await.map_err(store_fault)?;
     let known = due.unwrap_or_else(|| x.host.world.wall());
     let backfill = Backfill::plan(&schedule.text, known, &range, concurrency).map_err(refusal)?;
+    if body.dry_run == Some(true) {
+        let mut shown = schedule.shown(x.host).await?;
+        shown.controls.show_plan(&backfill);
+        return Ok(Json(shown));
+    }
     schedule.give(&Order::Backfill(backfill)).await?;
     schedule.shown(x.host).await.map(Json)
 }

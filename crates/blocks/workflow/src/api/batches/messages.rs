@@ -36,12 +36,15 @@ fn not_null<'de, D: Deserializer<'de>>(given: D) -> Result<Option<Vec<String>>, 
 #[non_exhaustive]
 #[serde(rename_all = "camelCase", default)]
 pub struct BatchCount {
-    /// The number of instances that match the filter, and that the action would change; or the number of ids.
+    /// The number of instances that match the filter or have one of the ids, and that the action would change.
     pub count: u64,
     /// False if counting took too long, so that there may be more.
     pub is_complete: bool,
     /// The time of the count, for the parameter `asOf`.
     pub as_of: String,
+    /// The first ten ids that are not counted, each with the reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<BatchFailure>,
 }
 
 /// An action on many instances, and its progress.

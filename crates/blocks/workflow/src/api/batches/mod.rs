@@ -9,7 +9,7 @@ pub use request::BatchQuery;
 
 use super::{codes, operation, parameters::AppQuery, search::Filtered};
 use crate::batch::{BatchError, NewBatch};
-use messages::{BatchBody, BatchCount, WorkflowBatch, WorkflowBatches};
+use messages::{BatchBody, BatchCount, BatchFailure, WorkflowBatch, WorkflowBatches};
 use outrigger_server::{
     errors::{Fault, malformed},
     http::{Exchange, Request, answer::Json, query::Parameter},
@@ -124,11 +124,13 @@ async fn count(
     let [verb] = request.path()?;
     let query = request.query();
     let asked = Asked::parse(x, &verb, &query, request.bytes().await?)?;
-    let count = Box::pin(asked.workflows.count_for(&asked.plan)).await.map_err(fault)?;
+    let (count, left_out) =
+        Box::pin(asked.workflows.count_for(&asked.plan)).await.map_err(fault)?;
     Ok(Json(BatchCount {
         count: count.instances,
         is_complete: count.is_complete,
         as_of: asked.plan.as_of_us.to_string(),
+        left_out: left_out.into_iter().map(|(id, error)| BatchFailure { id, error }).collect(),
     }))
 }
 

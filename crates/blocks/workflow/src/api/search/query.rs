@@ -5,10 +5,10 @@ use crate::{
     api::{codes, parameters::Tags},
     search::{CauseId, name_of_status, status_named},
 };
-use outrigger_kernel::World;
+use outrigger_kernel::{Wall, World};
 use outrigger_resources::spellings::nearest;
 use outrigger_server::{
-    clock::{past, rfc3339},
+    clock::{instant, past, rfc3339},
     errors::Fault,
     http::{
         Query,
@@ -53,7 +53,7 @@ parameters! {
         status: Parameter = "status",
         /// Only instances of this workflow.
         name: Parameter = "name",
-        /// Only instances created since this time: a timestamp, or how long ago, such as `2h`.
+        /// Only instances created since this time: a timestamp, a date for its beginning in UTC, or how long ago, such as `2h`.
         since: Parameter = "since",
         /// Only instances created before this time.
         until: Parameter = "until",
@@ -96,6 +96,11 @@ fn invalid(message: impl Into<String>) -> Fault {
     Fault::new(&codes::WORKFLOW_FILTER, message.into())
 }
 
+/// A date means the beginning of its day at either end of a period, so that "older than" a day never includes that day.
+fn time_of(world: &dyn World, text: &str) -> Result<Wall, Fault> {
+    instant(&format!("{}T00:00:00Z", text.trim())).map_or_else(|| past(world, text), Ok)
+}
+
 impl FilterQuery {
     /// The filter, with times counted back from now.
     ///
@@ -103,7 +108,7 @@ impl FilterQuery {
     /// If a value is not valid.
     pub fn parse(&self, world: &dyn World) -> Result<Filter, Fault> {
         let text = |given: &Parameter| given.get().map(str::to_owned);
-        let time = |given: &Parameter| given.get().map(|text| past(world, text)).transpose();
+        let time = |given: &Parameter| given.get().map(|text| time_of(world, text)).transpose();
         let mut status = Vec::new();
         for word in self.status.get().into_iter().flat_map(|list| list.split(',')) {
             status.push(status_named(word.trim()).map_err(|error| invalid(error.to_string()))?);

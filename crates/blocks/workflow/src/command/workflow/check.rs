@@ -5,7 +5,7 @@ mod throwaway;
 
 pub(super) use source::recording;
 
-use crate::check::{Divergence, WorkflowPath, report::Report};
+use crate::check::{Divergence, Finding, WorkflowPath, report::Report};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
@@ -20,9 +20,9 @@ use throwaway::Throwaway;
 /// The check ends after the code has hung or exited this often, since each time costs a timeout and a restart.
 const RESTARTS_MAX: usize = 3;
 
-/// Replay the open instances against new code, before you deploy it.
+/// Replay the open and the failed instances against new code, before you deploy it.
 ///
-/// COMMAND is started beside a throwaway runtime. No activity runs, and the instances do not change. The exit code is 10 if the code diverges from a history.
+/// COMMAND is started beside a throwaway runtime. No activity runs, and the instances do not change. The exit code is 10 if the code diverges from the history of an open instance.
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_arg("app_id", without_from_alias))]
 pub(super) struct CheckArgs {
@@ -86,8 +86,8 @@ pub(super) async fn run(args: CheckArgs, context: &Context) -> Outcome {
     }
     report
         .findings
-        .sort_by_key(|it| (it.was_stalled, it.workflow_name.clone(), it.divergence.step));
-    let passed = is_complete && report.findings.iter().all(|it| it.was_stalled);
+        .sort_by_key(|it| (!it.fails_check(), it.workflow_name.clone(), it.divergence.step));
+    let passed = is_complete && !report.findings.iter().any(Finding::fails_check);
     print(args.client_args.output.format(), &Summary { passed, is_complete, report }, &source);
     Ok(if passed { ExitCode::SUCCESS } else { Exit::Problems.into() })
 }
@@ -124,7 +124,7 @@ impl Checker<'_> {
                 if !output.is_empty() {
                     output::note(&format!("The last output for {:?}:\n{output}", sample.id));
                 }
-                self.restarts += usize::from(!sample.is_stalled);
+                self.restarts += usize::from(!sample.is_stalled && !sample.has_failed);
                 self.report.add(path, &verdicts);
                 return Ok(());
             }
@@ -144,7 +144,7 @@ fn print(format: OutputFormat, summary: &Summary, source: &Source<'_>) {
     if format != OutputFormat::Table {
         return output::done(format, "", "passed", summary);
     }
-    if report.instances == 0 {
+    if report.paths == 0 {
         return output::text(&format!("Nothing to check: {} has no open instance.", source.name()));
     }
     for finding in &report.findings {
@@ -152,8 +152,12 @@ fn print(format: OutputFormat, summary: &Summary, source: &Source<'_>) {
         output::text(&format!("  {}", finding.divergence.reason));
         output::text(&format!("  such as {}", finding.ids.join(", ")));
     }
+    let failed = match report.failed_instances {
+        0 => String::new(),
+        count => format!(" and {}", counted(count, "failed instance")),
+    };
     output::text(&format!(
-        "Checked {} of {} on {}, by replaying {}.",
+        "Checked {}{failed} of {} on {}, by replaying {}.",
         counted(report.instances, "open instance"),
         source.name(),
         counted(report.paths, "path"),
@@ -166,6 +170,9 @@ fn print(format: OutputFormat, summary: &Summary, source: &Source<'_>) {
     }
     output::text(match (passed, report.findings.is_empty()) {
         (true, true) => "The code agrees with their histories.",
+        (true, false) if report.findings.iter().any(|it| it.has_failed) => {
+            "The code breaks no open instance. But those failed ones would stall at their retry: if you mean to retry them, put the change behind is_patched."
+        }
         (true, false) => {
             "The code agrees with their histories, apart from some that are stalled already."
         }

@@ -1,7 +1,7 @@
 //! The arguments of `outrigger workflow raise`, `suspend`, `resume` and `terminate`. One instance gets a request of its own, and more a batch.
 
 use super::{
-    control, instance_and_event,
+    control, instance_and_event, look_up,
     many::{Many, Options},
     raise, suspend_query, usage,
 };
@@ -13,7 +13,7 @@ use crate::{
     batch::Verb,
 };
 use outrigger_command::{
-    Context, Outcome,
+    Context, Outcome, output,
     target::{ClientArgs, data},
 };
 use serde_json::value::RawValue;
@@ -101,6 +101,15 @@ impl SuspendArgs {
         if verb == Verb::Suspend {
             control::<PauseWorkflow>(&client_args, context, id, &query, "pauses").await?;
         } else {
+            let found = look_up(&client_args, context, id).await;
+            // Its children may be suspended all the same.
+            if !recursive && found.is_some_and(|it| it.runtime_status == "STALLED") {
+                let what = format!("{id} is stalled, not suspended, so resume has no effect on it");
+                let id = output::shell_value(id);
+                return Err(usage(&what).help(format!(
+                    "if an error has paused it, use `outrigger workflow retry {id}`; `outrigger workflow show {id}` has the reason"
+                )));
+            }
             control::<ResumeWorkflow>(&client_args, context, id, &query, "goes on").await?;
         }
         Ok(ExitCode::SUCCESS)

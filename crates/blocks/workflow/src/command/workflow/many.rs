@@ -2,8 +2,7 @@
 
 use super::{
     Search,
-    batch::{follow, how_to_follow},
-    by_name,
+    batch::{follow, how_to_follow, note_each},
     retry::operator,
     usage,
 };
@@ -94,7 +93,7 @@ impl Many {
         rest.all = self.all.then_some(true).into();
         rest.rate = self.rate.into();
         rest.by = operator(context).into();
-        let mut query = Filtered::new(self.search.conditions(), rest);
+        let mut query = Filtered::new(self.search.conditions()?, rest);
         let client = client_args.runtime.client(context)?;
         let format = client_args.output.format();
         let what = format!("workflow {}", verb.name());
@@ -106,6 +105,7 @@ impl Many {
             let count = call.send(&what).await?;
             let matches = matching(count.count, count.is_complete);
             if self.dry_run {
+                note_each(&count.left_out);
                 output::done(format, &matches, "count", &count);
                 return Ok(ExitCode::SUCCESS);
             }
@@ -151,11 +151,7 @@ impl Many {
         if !ids.is_empty() && self.selects() {
             return Err(usage("give either ids, or a filter or --all"));
         }
-        let kept = by_name(&self.search.tags).0;
-        match self.search.tags.iter().find(|(name, value)| kept.get(name) != Some(value)) {
-            Some((name, _)) => Err(usage(&format!("--tag {name} is given with two values"))),
-            None => Ok(()),
-        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
 //! `outrigger workflow list`, `count`, `failures` and `export`: the instances that match a search.
 
-use super::{COMPONENT, by_name, tag, what};
+use super::{COMPONENT, by_name, tag, usage, what};
 use crate::api::{
     http::{GetWorkflow, GetWorkflowHistory},
     messages::{ListedWorkflow, WorkflowHistory, WorkflowStatus},
@@ -36,7 +36,7 @@ pub(super) struct Search {
     /// Only instances with this tag.
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
     pub(super) tags: Vec<(String, String)>,
-    /// Only instances created since this time: a timestamp, or how long ago, such as 2h. For `failures`: failed since then.
+    /// Only instances created since this time: a timestamp, a date in UTC, or how long ago, such as 2h. For `failures`: failed since then.
     #[arg(long, short = 'm', alias = "filter-max-age", value_name = "TIME")]
     pub(super) since: Option<String>,
     /// Only instances created before this time. For `failures`: failed before then.
@@ -72,8 +72,18 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// The conditions, as a request has them.
-    pub(super) fn conditions(&self) -> FilterQuery {
+    /// The conditions, as a request has them. Fails if one would be lost.
+    pub(super) fn conditions(&self) -> Result<FilterQuery, Failure> {
+        let query = self.query();
+        match self.tags.iter().find(|(name, value)| query.tags.0.get(name) != Some(value)) {
+            Some((name, _)) => Err(usage(&format!("--tag {name} is given with two values")).help(
+                "an instance must have all tags of a filter: run the command once for each value",
+            )),
+            None => Ok(query),
+        }
+    }
+
+    fn query(&self) -> FilterQuery {
         FilterQuery {
             tags: by_name(&self.tags),
             status: self.status.clone().into(),
@@ -102,7 +112,7 @@ impl Search {
 
     /// Whether no flag is given.
     pub(super) fn is_empty(&self) -> bool {
-        self.conditions().text().is_empty()
+        self.query().text().is_empty()
     }
 
     /// Up to `limit` matches in `order` after the position `after`. Advances `after`, to `None` after the last page.
@@ -119,7 +129,7 @@ impl Search {
             after: after.take().into(),
             ..PageQuery::default()
         };
-        let query = Filtered::new(self.conditions(), page);
+        let query = Filtered::new(self.conditions()?, page);
         let page = ListWorkflows::call(client, []).query(&query).send("workflows").await?;
         if is_first {
             warn(&page.warnings);
@@ -198,7 +208,7 @@ pub(super) async fn count(
 ) -> Result<(), Failure> {
     let client = &client_args.runtime.client(context)?;
     let format = client_args.output.format();
-    let query = Filtered::new(search.conditions(), AppQuery::default());
+    let query = Filtered::new(search.conditions()?, AppQuery::default());
     let counted = CountWorkflows::call(client, []).query(&query).send("workflows").await?;
     output::done(format, &counted.count.to_string(), "count", &counted);
     warn(&counted.warnings);
@@ -215,7 +225,7 @@ pub(super) async fn failures(
 ) -> Result<(), Failure> {
     let client = &client_args.runtime.client(context)?;
     let format = client_args.output.format();
-    let query = Filtered::new(search.by_time_of_failure().conditions(), AppQuery::default());
+    let query = Filtered::new(search.by_time_of_failure().conditions()?, AppQuery::default());
     let found = ListWorkflowFailures::call(client, []).query(&query).send("workflows").await?;
     if format == OutputFormat::Table {
         let rows = found.groups.iter().map(|it| with_error(it, Some(it.error.to_string())));

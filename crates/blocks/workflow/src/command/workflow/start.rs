@@ -1,6 +1,6 @@
 //! `outrigger workflow start`, which can also deliver an event.
 
-use super::{COMPONENT, as_json, by_name, print_started, tag, what};
+use super::{COMPONENT, as_json, by_name, look_up, print_started, tag, what};
 use crate::api::{
     parameters::StartParameters,
     signal::{SignalBody, SignalWithStartWorkflow},
@@ -42,6 +42,10 @@ pub(super) struct StartArgs {
 }
 
 pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failure> {
+    let earlier = match args.id.as_deref().filter(|_| args.raise.is_none()) {
+        Some(id) => look_up(&args.client_args, context, id).await,
+        None => None,
+    };
     let query = StartParameters {
         id: args.id.into(),
         tags: by_name(&args.tags),
@@ -71,6 +75,12 @@ pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failur
     } else {
         let call = StartWorkflow::call(&client, path).query(&query);
         print_started(format, &call.content(input.unwrap_or_default()).send(&what).await?);
+        if earlier.is_some_and(|it| it.runtime_status == "FAILED" && !it.is_saga) {
+            output::note(
+                "Warning: this has replaced a failed instance, so the steps that it had finished run again. \
+                 `outrigger workflow retry` lets a failed instance go on instead, and `reuseIds: false` refuses such a start.",
+            );
+        }
     }
     Ok(())
 }

@@ -101,5 +101,5 @@ async fn a_filter_with_a_tag_that_is_still_being_derived_warns_and_starts_no_bat
     assert_eq!(shop.tag_warning(&filter(json!({"tags": {"given": "1"}}))).await, Ok(None));
     assert!(matches!(shop.count_for(&purge()).await, Err(BatchError::Untagged(_))));
     setup.pass(15).await;
-    assert_eq!(shop.count_for(&purge()).await.unwrap().instances, 1);
+    assert_eq!(shop.count_for(&purge()).await.unwrap().0.instances, 1);
 }

@@ -2,8 +2,9 @@
 
 use crate::api::batches::{
     GetWorkflowBatch,
-    messages::{BatchState, WorkflowBatch},
+    messages::{BatchFailure, BatchState, WorkflowBatch},
 };
+use crate::batch::Verb;
 use outrigger_command::{
     Context, Outcome,
     client::Client,
@@ -42,9 +43,7 @@ pub(crate) async fn follow(
         Exit::NotFound => failure,
         _ => failure.help(how_to_follow(id, client_args)),
     })?;
-    for failure in &batch.errors {
-        output::note(&format!("{}: {}", failure.id, failure.error).replace(char::is_control, " "));
-    }
+    note_each(&batch.errors);
     let ending = match (batch.state, &batch.reason) {
         (BatchState::Completed, _) => String::new(),
         (_, Some(reason)) => format!("; cancelled, since {reason}"),
@@ -52,8 +51,37 @@ pub(crate) async fn follow(
     };
     let summary = format!("{}: {}{ending}", batch.action, counts(&batch));
     output::done(client_args.output.format(), &summary, "batchID", &batch);
+    if batch.skipped > 0 {
+        output::note(why_skipped(&batch.action));
+    }
     let has_succeeded = batch.state == BatchState::Completed && batch.failed == 0;
     Ok(if has_succeeded { ExitCode::SUCCESS } else { Exit::Failed.into() })
+}
+
+/// Prints a line for each instance.
+pub(crate) fn note_each(failures: &[BatchFailure]) {
+    for failure in failures {
+        output::note(&format!("{}: {}", failure.id, failure.error).replace(char::is_control, " "));
+    }
+}
+
+fn why_skipped(action: &str) -> &'static str {
+    match Verb::ALL.into_iter().find(|verb| verb.name() == action) {
+        Some(Verb::Retry) => {
+            "The skipped instances needed no retry when their turn came, usually because they had been retried with a parent or child. \
+             `outrigger workflow failures` shows what is left."
+        }
+        Some(Verb::Resume) => {
+            "The skipped instances were not suspended. One that an error has paused needs `outrigger workflow retry`."
+        }
+        Some(Verb::Suspend) => {
+            "The skipped instances had ended, were suspended already, or no longer matched."
+        }
+        Some(Verb::Purge) => {
+            "The skipped instances had not ended, or had been purged with a parent."
+        }
+        _ => "The skipped instances had ended, or no longer matched, when their turn came.",
+    }
 }
 
 /// Says that the batch goes on without this command, and which commands reach it.

@@ -59,7 +59,7 @@ struct Exported {
     recording: Option<Recording>,
 }
 
-/// What an export has of an instance for a check. `None` for a saga, and for an instance that has ended.
+/// What an export has of an instance for a check. `None` for a saga, and for an instance that no code will replay.
 pub(in crate::command::workflow) async fn recording(
     client: &Client,
     id: &str,
@@ -148,7 +148,7 @@ impl<'a> Export<'a> {
         Ok(Self { path, reader, line_number: 0 })
     }
 
-    /// Adds the instance of the next line, if that is an open one of the workflow `name`. Returns `false` at the end.
+    /// Adds the instance of the next line, if that is an open or failed one of the workflow `name`. Returns `false` at the end.
     fn read_line(&mut self, name: Option<&str>, paths: &mut Paths) -> Result<bool, Failure> {
         self.line_number += 1;
         let place = format!("{}:{}", self.path.display(), self.line_number);
@@ -163,7 +163,9 @@ impl<'a> Export<'a> {
         }
         let exported: Exported =
             serde_json::from_str(line).map_err(|error| unreadable(&place, error))?;
-        if exported.is_saga || !OPEN_STATUSES.contains(&exported.runtime_status.as_str()) {
+        let is_open = OPEN_STATUSES.contains(&exported.runtime_status.as_str());
+        let may_be_retried = exported.recording.as_ref().is_some_and(|it| it.has_failed);
+        if exported.is_saga || !(is_open || may_be_retried) {
             return Ok(true);
         }
         let why =
