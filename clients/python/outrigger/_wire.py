@@ -259,6 +259,13 @@ class UnlockResponse(TypedDict):
     status: int
 
 
+class WorkflowFailure(TypedDict):
+    cause: str
+    message: str
+    step: NotRequired[str | None]
+    type: str
+
+
 class ParentWorkflow(TypedDict):
     appID: str
     instanceID: str
@@ -277,12 +284,14 @@ class WorkflowWait(TypedDict):
 
 class WorkflowStatus(TypedDict):
     createdAt: str
+    error: NotRequired[WorkflowFailure | None]
     instanceID: str
     isSaga: NotRequired[bool]
     lastUpdatedAt: str
     parent: NotRequired[ParentWorkflow | None]
     properties: dict[str, str]
     runtimeStatus: str
+    tags: NotRequired[dict[str, str]]
     traceID: NotRequired[str | None]
     waitsFor: NotRequired[list[WorkflowWait] | None]
     workflowName: str

@@ -338,14 +338,23 @@ export type UnlockResponse = {
   status: number;
 };
 
+export type WorkflowFailure = {
+  cause: string;
+  message: string;
+  step?: string | null;
+  type: string;
+};
+
 export type WorkflowStatus = {
   createdAt: string;
+  error?: WorkflowFailure | null;
   instanceID: string;
   isSaga?: boolean;
   lastUpdatedAt: string;
   parent?: ParentWorkflow | null;
   properties: Record<string, string>;
   runtimeStatus: string;
+  tags?: Record<string, string>;
   traceID?: string | null;
   waitsFor?: Array<WorkflowWait> | null;
   workflowName: string;

@@ -353,9 +353,22 @@ type UnlockResponse struct {
 	Status uint8 `json:"status"`
 }
 
+type WorkflowFailure struct {
+	// The id of the cause, which the errors of one bug share.
+	Cause string `json:"cause"`
+	// The message. A list has only its beginning.
+	Message string `json:"message"`
+	// The activity, child workflow or saga step that has failed, if any.
+	Step string `json:"step,omitempty"`
+	// The type of the error. If the workflow has passed on the error of a step, it is the type of that error.
+	Type string `json:"type"`
+}
+
 type WorkflowStatus struct {
 	// When it was created.
 	CreatedAt string `json:"createdAt"`
+	// Why it has failed or is stalled; only together with `waitsFor`.
+	Error *WorkflowFailure `json:"error,omitempty"`
 	// The id of the instance.
 	InstanceID string `json:"instanceID"`
 	// Whether it is an instance of a saga.
@@ -368,6 +381,8 @@ type WorkflowStatus struct {
 	Properties map[string]string `json:"properties"`
 	// Its state, such as `RUNNING` or `COMPLETED`.
 	RuntimeStatus string `json:"runtimeStatus"`
+	// Its tags; only together with `waitsFor`.
+	Tags map[string]string `json:"tags,omitempty"`
 	// The trace that it belongs to; only together with `waitsFor`.
 	TraceID string `json:"traceID,omitempty"`
 	// What it waits for; only if that was asked for.
@@ -381,11 +396,11 @@ type WorkflowWait struct {
 	AppID string `json:"appID,omitempty"`
 	// The number of the activity's attempt.
 	Attempt *uint32 `json:"attempt,omitempty"`
-	// The id of the child.
+	// The id of the child, or of the oldest instance that counts against the concurrency.
 	InstanceID string `json:"instanceID,omitempty"`
-	// `resume`, `turn`, `start`, `timer`, `retry`, `event`, `activity` or `child`.
+	// `resume`, `turn`, `start`, `timer`, `retry`, `event`, `activity`, `child`, `concurrency` or `rate`.
 	Kind string `json:"kind"`
-	// The name of the event, activity or child workflow.
+	// The name of the event, activity or child workflow; or the key whose limit is reached.
 	Name string `json:"name,omitempty"`
 	// When the wait began.
 	Since string `json:"since,omitempty"`
