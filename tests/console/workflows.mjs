@@ -140,6 +140,7 @@ export function workflowJourneys({ page, shop, see, follow, open, act, inspect, 
       assert.equal((await billing.get("v1.0/workflows/dapr/a2")).properties["dapr.workflow.output"], ACCOUNT);
 
       await visit("workflows?app=billing&name=invoice&status=failed");
+      await page.getByLabel("Select i5").check();
       await act("Retry", "has started", (dialog) => dialog.getByLabel("Go on from the step").fill("99"));
       await page.getByRole("row", { name: /^i5 .*99/ }).waitFor();
 

@@ -10,6 +10,14 @@ import { hasEnded, type Instance, instanceRoute, troubleOf } from "./status";
 type Subject = { app: string; it: Instance };
 
 const ALONE: Field = { name: "alone", label: "Leave its parent as it is", isCheckbox: true };
+const AFTER_RESTORE: Field = {
+  name: "afterRestore",
+  label: "It comes from a backup. I have made sure that it was not retried after that backup",
+  isCheckbox: true,
+  isRequired: true,
+};
+/** The tag that a restore gives to failed instances. */
+const RESTORED_TAG = "outrigger.restored.failed";
 const RESULT: Field = {
   name: "result",
   label: "The result, as JSON; null if there is none",
@@ -26,13 +34,14 @@ function Retry(
 ) {
   const { app, it, from, hasResult, ...words } = props;
   const by = useOperator();
-  const run = async ({ result, alone }: Record<string, string>) => {
+  const run = async ({ result, alone, afterRestore }: Record<string, string>) => {
     // With `ifFailedBy`, only the failure that the operator has seen is retried.
     const body = {
       by,
       from,
       result: hasResult ? jsonIn(result ?? "", "The result") : undefined,
       alone: !!alone,
+      afterRestore: !!afterRestore,
       ifFailedBy: it.lastUpdatedAt,
     };
     const { steps, relatives, droppedEvents } = await post<Retried>(instanceRoute(app, it.instanceID, ["retry"]), body);
@@ -47,7 +56,11 @@ function Retry(
   return (
     <Action
       {...words}
-      fields={[...(hasResult ? [RESULT] : []), ...(it.parent && !it.isSaga ? [ALONE] : [])]}
+      fields={[
+        ...(hasResult ? [RESULT] : []),
+        ...(it.parent && !it.isSaga ? [ALONE] : []),
+        ...(it.tags?.[RESTORED_TAG] ? [AFTER_RESTORE] : []),
+      ]}
       run={run}
     />
   );

@@ -39,10 +39,15 @@ const EVENT_FIELDS: Field[] = [
   { name: "event", label: "Name", isRequired: true },
   { name: "data", label: "Data, as JSON", isLong: true },
 ];
-const STEP_FIELDS: Field[] = [
-  { name: "from", label: "Go on from the step with this number, and repeat the later ones (optional)" },
-  { name: "result", label: "Give the step this result instead of running it, as JSON (optional)", isLong: true },
-];
+const FROM: Field = {
+  name: "from",
+  label: "Go on from the step with this number, and repeat the later ones (optional)",
+};
+const RESULT: Field = {
+  name: "result",
+  label: "Give the step this result instead of running it, as JSON (optional)",
+  isLong: true,
+};
 const RATE: Field = { name: "rate", label: "Instances per second; leave it empty for a pace that spares other work" };
 
 function inWords({ app, ids, filter = {}, about }: Selection): string {
@@ -77,8 +82,9 @@ function BulkAction({ verb, ...selection }: Selection & { verb: Verb }) {
   };
   const fields = [
     ...(verb === "raise" ? EVENT_FIELDS : []),
-    // The number of a step means something only within one workflow.
-    ...(verb === "retry" && (ids || filter.name) ? STEP_FIELDS : []),
+    // Among the instances of a search, one number can be different steps.
+    ...(verb === "retry" && ids ? [FROM] : []),
+    ...(verb === "retry" && (ids || (filter.name && filter.failedStep)) ? [RESULT] : []),
     RATE,
     ...(isAll ? [{ name: "all", label: `Yes, all instances of ${app}`, isCheckbox: true, isRequired: true }] : []),
   ];
