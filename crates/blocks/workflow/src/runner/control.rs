@@ -84,7 +84,10 @@ impl Runner {
         let mut commit = Commit::default();
         let controls: Vec<NewEvent> = self.inbox.controls.drain(..).collect();
         for control in controls {
-            if self.record().is_some_and(|record| control.is_for(&self.keys.app, record)) {
+            // With that bug, strangers can be each other's children, and would pass a termination around forever.
+            if self.record().is_some_and(|record| control.is_for(&self.keys.app, record))
+                && !Bug::ChildrenById.is_planted()
+            {
                 commit.outgoing.extend(self.terminations(&control.event).await?);
             }
             commit.rows.extend(control.row);
