@@ -403,14 +403,13 @@ fn a_schedule_that_comes_back_makes_up_for_no_time_at_which_it_was_off() -> Resu
     eventually("the reload", || node.log().contains("resources reloaded").then_some(()));
     let off = Stopwatch::start();
     eventually("some times", || (off.elapsed().as_secs() >= 9).then_some(()));
-    let (count, from) = (app.bodies("/do/tick").len(), node.log().lines().count());
+    let count = app.bodies("/do/tick").len();
+    // Not the time of the reload's log line: the schedule may have begun a while before that.
+    let date = std::process::Command::new("date").args(["-u", "+%FT%T"]).output()?;
+    let switched_on = String::from_utf8(date.stdout)?;
     put(&on)?;
     let time = app.wait_for("/do/tick", count + 1).remove(count);
-    let reloaded: Value = serde_json::from_str(node.log().lines().nth(from).unwrap_or_default())?;
-    assert!(
-        time.as_str().map(|it| &it[..19]) >= reloaded["time"].as_str().map(|it| &it[..19]),
-        "{time}"
-    );
+    assert!(time.as_str().map(|it| &it[..19]) >= Some(switched_on.trim()), "{time}");
     Ok(())
 }
 
